@@ -16,7 +16,6 @@ import (
 
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
-	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -234,7 +233,7 @@ func (p *iface) near(addrs []netip.Addr) []netip.Addr {
 
 // peerAddrsMessage returns what a peer needs to know to forward to this node.
 func (g *group) peerAddrsMessage() (peers.Message, error) {
-	macs, err := handover.MACs(g.iface.current().Name)
+	macs, err := g.host.listMACs(g.iface.current().Name)
 	if err != nil {
 		return peers.Message{}, fmt.Errorf("group %s: %w", g.name, err)
 	}

@@ -91,7 +91,7 @@ func (l *loop) updateApplier() {
 	}
 }
 
-func (a *applier) started(conn *ipc.Conn) {
+func (a *applier) started(conn children.Conn) {
 	a.Conn, a.sent, a.inEffect, a.reload = conn, ipc.ApplierStart{}, nil, nil
 }
 

@@ -16,9 +16,9 @@ const undoInterval = 250 * time.Millisecond
 
 // arrivals connects a group with package arrival, which finds out whether clients have followed a planned move.
 type arrivals struct {
-	otherPorts []uint16       // of frontends for UDP and layer 4
-	onlyHTTP   bool           // all frontends count requests
-	meter      *arrival.Meter // nil: none runs
+	otherPorts []uint16 // of frontends for UDP and layer 4
+	onlyHTTP   bool     // all frontends count requests
+	meter      meter    // nil: none runs
 	stopMeter  context.CancelFunc
 
 	// While this balancer drains, and afterwards.
@@ -38,7 +38,7 @@ type arrivals struct {
 // meterRead is an event: a reading, or the end of a meter that has failed.
 type meterRead struct {
 	g      *group
-	meter  *arrival.Meter
+	meter  meter
 	counts arrival.Counts
 	err    error
 }
@@ -91,13 +91,14 @@ func (a *arrivals) endWatch() {
 
 // startMeter begins to count. The successor names its predecessor.
 func (g *group) startMeter(predecessor election.Peer) {
-	m := &arrival.Meter{Config: arrival.Config{
+	cfg := arrival.Config{
 		Device: g.iface.current().Name, Index: g.index, VIPs: g.vips,
 		Proxied: g.forwarding.cfg.Ports, Others: g.arrivals.otherPorts, Predecessor: g.segmentAddrs(predecessor),
-	}}
-	for _, peer := range g.peerAddrs {
-		m.PeerMACs = append(m.PeerMACs, peer.MACs...)
 	}
+	for _, peer := range g.peerAddrs {
+		cfg.PeerMACs = append(cfg.PeerMACs, peer.MACs...)
+	}
+	m := g.host.newMeter(cfg)
 	ctx, stop := context.WithCancel(context.Background())
 	g.arrivals.meter, g.arrivals.stopMeter = m, stop
 	g.node.goBackground(func(life context.Context) {

@@ -2,333 +2,167 @@ package keeper
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
+	"flag"
 	"log/slog"
-	"net"
 	"net/netip"
 	"os"
-	"sync/atomic"
+	"slices"
+	"testing/synctest"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tandem-lb/tandem/election"
-	"github.com/tandem-lb/tandem/election/quorum"
-	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/daemon/ipc"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/listen"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/reach"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/internal/test/ipctest"
-	"github.com/tandem-lb/tandem/vip"
 	"github.com/tandem-lb/tandem/vip/viptest"
 )
 
-// balancer is a keeper at a [site]. All that decides is the product's own: the settings, the machine, the claimer, the
-// watch over the segment and the proxy, and the verdict. Only what the loop does with sockets and processes is replaced.
+var showLogs = flag.Bool("logs", false, "show the logs of the keepers that run in fake time")
+
+// balancer is a host at a [site]. Its keeper is the product's own, from [Keeper.buildLoop] and [Keeper.runLoop] on. Only the
+// [platform], the other processes and the jobs of [Keeper.startHostJobs] are replaced.
 type balancer struct {
+	*keeperRun // the last one
+	site       *site
+	hostname   string
+	station    *viptest.Station
+
+	front        port
+	off          bool // no keeper runs
+	unpowered    bool
+	frozen       bool // the whole machine stands still
+	stalled      bool // only the keeper does
+	dropsAll     bool // its firewall passes nothing but ARP
+	dropsClients bool
+	noRoute      bool // it lacks a default route
+	hasOrphan    bool // the next keeper adopts a VIP that it finds
+	shutsDown    bool
+}
+
+// keeperRun is one run of a keeper.
+type keeperRun struct {
 	*group
-	site    *site
+	on      *balancer
 	loop    *loop
-	station *viptest.Station
-	boot    uint64
-	voter   *quorum.Voter
-	stop    context.CancelFunc
+	life    context.Context
+	abort   context.CancelFunc // ends life
+	running context.Context
+	stop    context.CancelFunc // ends running, as SIGTERM does
+	killed  bool
 
-	front      port
-	off        bool // no keeper runs
-	starting   bool // it has not compared its version with its peer's yet
-	proxyHangs bool
-	late       time.Duration   // what its adverts admit
-	facts      readiness.Facts // what other processes report
-
-	proxy    *children.Child
-	progress []byte // the memory in which the proxy shows that its loop runs
-
-	fenced atomic.Bool // for the claimer
-	linked bool
-	alarms int // only the last one rings
+	adverts, answers chan datagram
+	listener         *fakeListener
+	meter            *fakeMeter // the last one
+	control          fakeProcess
+	proxy            fakeProxy
 }
 
-// start starts a keeper on a station.
-func (s *site) start(name string, station *viptest.Station) *balancer {
-	ctx, stop := context.WithCancel(s.t.Context())
-	cfg, log := *s.config, slog.New(slog.DiscardHandler)
-	cfg.Node.Name = name
-	b := &balancer{site: s, station: station, boot: newBoot(), stop: stop}
-	b.voter = quorum.NewVoter(name, b.boot, time.Now())
-	b.facts.Backends = readiness.Backends{Up: 4, Total: 4, LivePools: 2, Pools: 2}
-
-	l := &loop{node: node{name: name, interval: cfg.Cluster.AdvertInterval, since: time.Now(), log: log}, reloads: reload.New(new(reload.Loaded), nil, reload.Host{})}
-	l.emit = func(ev event) { b.after(0, func() { b.handle(ev) }) }
-	l.goBackground = func(f func(context.Context)) { go f(ctx) }
-	l.goWithTimeout, l.peers = l.goBackground, idlePeers(s.t)
-	l.supervisor = b.startProxy(&cfg)
-
-	gc := groupConfigs(&cfg)[0]
-	g := &group{
-		name: gc.name, vips: gc.vip.Addrs, addr: station.Interface().Addr.Addr(), log: log, bound: actionTimeout,
-		node: &l.node, peers: l.peers, proxies: l.supervisor.Proxies, step: b.step, work: make(chan func(context.Context) event, workQueue),
+// start powers the host up, and starts a keeper.
+func (b *balancer) start() {
+	s := b.site
+	if b.unpowered {
+		b.unpowered = false
+		b.must(b.station.DelAddr(netip.PrefixFrom(viptest.VIP4, 32)))
+		b.setCarrier(true)
 	}
-	g.iface.vips = gc.vips
-	g.iface.set(station.Interface())
-	g.readiness.peers = make(map[peers.ID]peers.Readiness)
-	g.segment = segment{
-		g: g, shared: new(sharedWire), asked: make(map[peerHost]time.Time), macs: make(map[netip.Addr]net.HardwareAddr),
-		listHosts: func(vip.Interface) (vip.Hosts, error) { return s.hosts, nil },
-	}
-	b.loop, b.group, l.groups = l, g, []*group{g}
-
-	var err error
-	gc.vip.Budget = &g.segment.shared.budget
-	gc.vip.Muter, gc.vip.Gate = viptest.Muted(s.t, station, g.vips...).Muter, func(time.Time) bool { return !b.fenced.Load() }
-	if g.claimer, err = vip.NewClaimer(gc.vip, station.Link(), &wire{station.Wire(), b, make(chan vip.Frame, vip.HeardQueue)}, log); err != nil {
-		s.t.Fatal(err)
-	}
-	gc.election.Boot, gc.election.Addr = b.boot, g.addr
-	if g.machine, err = election.New(gc.election, time.Now()); err != nil {
-		s.t.Fatal(err)
-	}
+	r := &keeperRun{on: b, meter: new(fakeMeter), adverts: make(chan datagram, 256), answers: make(chan datagram, 256)}
+	b.keeperRun, b.off = r, false
+	r.life, r.abort = context.WithCancel(s.t.Context())
+	r.running, r.stop = context.WithCancel(r.life)
+	k := r.build()
 	go func() {
-		if err := errors.Join(g.claimer.Run(ctx), gc.vip.Muter.Close()); err != nil {
-			s.t.Error(err)
+		err := k.runLoop(r.running, nil, r.startJobs)
+		if r.life.Err() != nil { // the kernel closes its sockets, and keeps its VIP
+			b.must(errors.Join(r.muter.Close(), r.wire.Close()))
+			return
 		}
+		b.must(errors.Join(err, k.Close()))
+		r.abort()
+		s.after(0, func() { b.off = true })
 	}()
-	go g.runActions(ctx, l.emit)
-	go func() {
-		for ev := range g.claimer.Events() {
-			l.emit(claimerEvent{g, ev})
-		}
-	}()
-	b.after(0, func() {
-		b.step(election.FitnessUnknown{})
-		b.step(election.Lossless{OK: true})
-		if !s.silentSeed {
-			b.step(election.SeedsTried{})
-		}
-	})
-	return b
+	synctest.Wait()
 }
 
-// startProxy returns a supervisor whose proxy serves. It takes the proxy's memory from the first message, as a proxy does.
-func (b *balancer) startProxy(cfg *config.Config) *supervise.Supervisor {
-	t := b.site.t
-	s, started := supervised(t, cfg, proxyStart(cfg))
-	b.proxy = started[supervise.ProxyName]
-	keeper, proxy := ipctest.Ends(t)
-	s.Started(children.Started{Child: b.proxy, Conn: keeper}, time.Now())
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop() // fake time stands still while a goroutine waits for a socket
-	go keeper.Run(ctx, func(ipc.Message, []*os.File) {})
-	var err error
-	proxy.Run(ctx, func(m ipc.Message, files []*os.File) {
-		if _, ok := m.(*ipc.ProxyStart); ok {
-			b.progress, err = unix.Mmap(int(files[0].Fd()), 0, 8, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-			stop()
-		}
-		listen.Close(files)
+func (r *keeperRun) build() *Keeper {
+	t, cfg := r.on.site.t, *r.on.site.config
+	cfg.Node.Name = r.on.hostname
+	k := &Keeper{cfg: &cfg, log: slog.New(slog.DiscardHandler), orphans: new(supervise.Orphans)}
+	if *showLogs {
+		k.log = slog.New(slog.NewTextHandler(os.Stdout, &slog.HandlerOptions{Level: slog.LevelDebug})).With("on", cfg.Node.Name)
+	}
+	if err := k.buildLoop(r.platform(), r.on.hasOrphan); err != nil {
+		t.Fatal(err)
+	}
+	l, first := k.loop, new(*r.on.site.loaded)
+	r.loop, r.group = l, l.groups[0]
+	l.blackout = blackout{start: time.Now(), echo: r.on.echo}
+	l.certifier = &certifier{node: &l.node}
+	proxies, err := supervise.NewProxies(first.ProxyConfig(1), k.orphans, supervise.Host{
+		Log: k.log, Listen: ipctest.Listen, KeepAlive: r.startProcess,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { unix.Munmap(b.progress) })
-	s.Proxies.Message(children.Message{Child: b.proxy, Message: &ipc.Ready{}}, time.Now())
-	return s
+	t.Cleanup(func() { synctest.Wait(); proxies.Close() })
+	l.supervisor, err = supervise.New(proxies, &cfg, first.Control, nil)
+	r.on.must(err)
+	l.connect()
+	r.reach.tester = reach.NewTester(new(reach.Kernel), reach.Keeper{Node: l.name, Log: k.log})
+	l.reloads = l.newReloader(first, "test", new(slog.LevelVar))
+	return k
+}
+
+func (r *keeperRun) startJobs(ctx context.Context, _ *errgroup.Group) {
+	r.loop.keepAlive = r.startProcess
+	if r.reach.off { // then it leaves the kernel alone
+		r.loop.goBackground(r.reach.tester.Run)
+	}
+	r.on.site.every(ctx, testPoll, r.selfTest)
+}
+
+func (b *balancer) must(err error) {
+	if err != nil {
+		b.site.t.Errorf("%s: %v", b.hostname, err)
+	}
 }
 
 // kill ends the keeper at once. Its host goes on.
 func (b *balancer) kill() {
-	b.off = true
-	b.stop()
+	b.off, b.killed = true, true
+	b.abort()
+	synctest.Wait()
 }
 
 func (b *balancer) losePower() {
 	b.kill()
-	b.front = dead
+	b.unpowered = true
 	b.setCarrier(false)
 }
 
-func (b *balancer) setCarrier(up bool) {
-	if err := b.station.SetCarrier(up); err != nil {
-		b.site.t.Fatal(err)
-	}
+func (b *balancer) setCarrier(up bool) { b.must(b.station.SetCarrier(up)) }
+
+// resume ends a pause.
+func (b *balancer) resume() {
+	b.frozen, b.stalled = false, false
+	b.loop.host.alarm.Ring()
 }
 
-func (b *balancer) other() *balancer {
-	if b == b.site.lb1 {
-		return b.site.lb2
-	}
-	return b.site.lb1
+// inLoop runs f in the loop's next round.
+func (b *balancer) inLoop(f func()) { b.loop.emit(reachRefreshed(f)) }
+
+func (b *balancer) is(state election.State) bool { return !b.off && b.machine.State() == state }
+
+// hasVIP asks the kernel.
+func (b *balancer) hasVIP() bool {
+	addrs, err := b.station.Addrs()
+	b.must(err)
+	return slices.Contains(addrs, netip.PrefixFrom(viptest.VIP4, 32))
 }
 
-// after runs f in a round of the loop.
-func (b *balancer) after(d time.Duration, f func()) {
-	b.site.after(d, func() {
-		if !b.off {
-			f()
-			b.finishRound()
-		}
-	})
-}
-
-// finishRound is the rest of a round of loop.run.
-func (b *balancer) finishRound() {
-	l, now := b.loop, time.Now()
-	if d := b.machine.Deadline(); !d.IsZero() && !d.After(now) {
-		if b.machine.State() != election.Active || b.segment.waits() {
-			b.segment.observe(now)
-		}
-		b.apply(b.machine.Tick(now))
-	}
-	if l.dirty || now.Sub(l.reconciledAt) >= reconcileInterval {
-		l.dirty, l.reconciledAt = false, now
-		b.segment.observe(now)
-		b.reconcileReadiness(now)
-		b.reconcileLink()
-	}
-	if l.advertsDue {
-		l.advertsDue = false
-		advert := b.advert()
-		b.send(election.PathDirect, func(to *balancer) {
-			to.peers.HeardAt, to.peers.HeardEvery = time.Now(), advert.Interval
-			to.step(advert)
-		})
-	}
-	l.reported = now
-	b.alarms++
-	alarm := b.alarms
-	b.site.after(l.deadline(now).Sub(now), func() {
-		if alarm == b.alarms && !b.off {
-			b.finishRound()
-		}
-	})
-}
-
-func (b *balancer) handle(ev event) {
-	switch ev := ev.(type) {
-	case actionDone:
-		b.step(ev.ev)
-	case claimerEvent:
-		if ev.ev.Kind == vip.LinkDown {
-			b.downAt = ev.ev.At
-		}
-	case hostsListed, peerMAC, hostGone:
-		b.loop.handle(ev)
-	}
-	b.loop.dirty = true
-}
-
-func (b *balancer) reconcileReadiness(now time.Time) {
-	facts, r := b.facts, &b.readiness
-	if !b.proxyHangs {
-		binary.NativeEndian.PutUint64(b.progress, binary.NativeEndian.Uint64(b.progress)+1)
-	}
-	facts.ProxyFault = b.proxies.CheckHealth(now)
-	facts.Backends.PassedAt = now
-	v := r.evaluator.Evaluate(now, b.loop.factsOf(b.group, facts))
-	for _, ev := range r.update(v, !b.starting) {
-		b.step(ev)
-	}
-	if own := (peers.Readiness{LivePools: v.LivePools, Reason: v.Reason}); own != r.sent || now.Sub(r.sentAt) >= readinessInterval {
-		r.sent, r.sentAt = own, now
-		b.send(election.PathDirect, func(to *balancer) {
-			to.readiness.peers[peers.ID{Node: b.node.name, Boot: b.boot}], to.loop.dirty = own, true
-		})
-	}
-}
-
-// reconcileLink opens the state channel.
-func (b *balancer) reconcileLink() {
-	if other := b.other(); !b.linked && other != nil && !other.off {
-		b.linked = true
-		b.step(election.Linked{Node: other.node.name, Boot: other.boot, Up: true})
-	}
-}
-
-func (b *balancer) advert() election.Heard {
-	return election.Heard{Node: b.node.name, Boot: b.boot, Addr: b.addr, Interval: b.machine.Interval(), Late: b.late, Group: b.machine.Advert()}
-}
-
-// send lets something arrive at the other balancer, if the path is open.
-func (b *balancer) send(path election.Path, arrive func(to *balancer)) {
-	s, to := b.site, b.other()
-	if to == nil || s.split || s.noDirect && path != election.PathRelay {
-		return
-	}
-	if s.twoNetworks && path != election.PathWire || !b.front.mute && !to.front.deaf {
-		to.after(latency, func() { arrive(to) })
-	}
-}
-
-func (b *balancer) step(ev election.Event) { b.apply(b.machine.Step(time.Now(), ev)) }
-
-// apply is loop.applyActions.
-func (b *balancer) apply(actions []election.Action) {
-	b.fenced.Store(b.machine.Fenced())
-	b.segment.newSilence(actions)
-	for _, a := range actions {
-		switch a := a.(type) {
-		case election.Send:
-			b.loop.advertsDue = true
-			continue
-		case election.Hold:
-			continue
-		case election.Canvass:
-			b.canvass(a.Request)
-			continue
-		case election.Query:
-			b.ask(a)
-		case election.Solicit:
-			b.segment.solicit(a)
-		case election.Tell:
-			b.send(election.PathDirect, func(to *balancer) { to.step(election.Said{Node: b.node.name, Boot: b.boot, Message: a.Message}) })
-		case election.Prepare:
-			b.after(0, func() { b.step(election.Prepared{Token: a.Token}) })
-		case election.Drain:
-			b.loop.applyHandoverAction(b.group, a)
-		case election.Probe, election.Claim, election.Release, election.Announce:
-			b.startAction(a)
-		}
-		b.loop.dirty = true
-	}
-}
-
-func (b *balancer) ask(q election.Query) {
-	if other := b.other(); b.segment.takeNudge(q) && other.front == (port{}) {
-		if err := b.claimer.Solicit(b.site.t.Context(), q.Addr); err != nil {
-			b.site.t.Error(err)
-		}
-	}
-	for _, path := range []election.Path{election.PathDirect, election.PathRelay, election.PathWire} {
-		if q.Via&path == 0 || path == election.PathWire && b.site.owner != b.other() {
-			continue
-		}
-		b.send(path, func(asked *balancer) {
-			answer := election.Answered{Heard: asked.advert(), Nonce: q.Nonce, Path: path}
-			asked.send(path, func(*balancer) { b.step(answer) })
-			if q.Complaint.Group != "" {
-				asked.step(election.Complained{Node: b.node.name, Boot: b.boot, Complaint: q.Complaint})
-			}
-		})
-	}
-}
-
-func (b *balancer) canvass(r quorum.Request) {
-	answer := func(v *quorum.Voter) {
-		if vote, ok := v.Answer(time.Now(), r); ok {
-			b.after(latency, func() { b.step(election.Voted{Vote: vote}) })
-		}
-	}
-	switch r.Voter {
-	case b.node.name:
-		answer(b.voter)
-	case "witness":
-		b.site.after(latency, func() { answer(b.site.witness) })
-	default:
-		b.send(election.PathDirect, func(to *balancer) { answer(to.voter) })
-	}
+// getsPackets reports whether what clients send to this host gets as far as its firewall.
+func (b *balancer) getsPackets() bool {
+	return !b.unpowered && !b.frozen && b.front == port{} && b.hasVIP()
 }

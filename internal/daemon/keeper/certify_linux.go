@@ -185,7 +185,7 @@ func (c *certifier) sendRole(orders bool, peers []netip.AddrPort) {
 }
 
 // started handles a new process, which knows nothing yet.
-func (c *certifier) started(conn *ipc.Conn) {
+func (c *certifier) started(conn children.Conn) {
 	c.Conn, c.sentRole = conn, ipc.Certify{}
 	c.stored, c.taken, c.kept = 0, 0, 0
 }

@@ -33,6 +33,7 @@ const (
 
 // clients holds what one group tells its peers about its clients, and what it knows of theirs.
 type clients struct {
+	host   *platform
 	group  string
 	iface  *iface
 	vips   []netip.Addr
@@ -71,7 +72,7 @@ func (h *holding) Store(yes bool) {
 
 func newClients(g *group, vips []netip.Addr) *clients {
 	return &clients{
-		group: g.name, iface: &g.iface, vips: vips, gate: g.gate, log: g.log,
+		host: g.host, group: g.name, iface: &g.iface, vips: vips, gate: g.gate, log: g.log,
 		holds: holding{changed: make(chan struct{}, 1)},
 		gone:  make(chan []handover.Flow, 1), boots: make(map[string]uint64),
 	}

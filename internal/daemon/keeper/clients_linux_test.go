@@ -18,7 +18,10 @@ import (
 var aBatch = []byte{1, 0, 0, 192, 0, 2, 80, 0, 80, 0, 1, 192, 0, 2, 7, 3, 232}
 
 func someGroup() *group {
-	g := &group{name: "vip", log: slog.New(slog.DiscardHandler), work: make(chan func(context.Context) event, workQueue)}
+	g := &group{
+		host: new(Keeper).linux(), name: "vip", log: slog.New(slog.DiscardHandler),
+		work: make(chan func(context.Context) event, workQueue),
+	}
 	g.clients = newClients(g, []netip.Addr{netip.MustParseAddr("192.0.2.80")})
 	g.layer4.probe = newBackendProbe(nil, g.log, nil)
 	return g

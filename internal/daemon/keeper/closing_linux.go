@@ -5,8 +5,6 @@ import (
 	"net/netip"
 	"sync/atomic"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/forward/handover"
 )
 
 // closingInterval is the shortest time between two lists.
@@ -21,9 +19,9 @@ type closingSockets struct {
 
 // count takes the kernel some milliseconds, so call it only when the proxies have no connections left. If the kernel
 // cannot list its sockets, it returns 0.
-func (c *closingSockets) count(now time.Time, vips []netip.Addr) int {
+func (c *closingSockets) count(host *platform, now time.Time, vips []netip.Addr) int {
 	if now.Sub(c.at) >= closingInterval {
-		c.n, _ = handover.Closing(context.Background(), vips)
+		c.n, _ = host.countClosing(context.Background(), vips)
 		c.at = now
 	}
 	return c.n
@@ -52,7 +50,7 @@ func (g *group) noneOfItsOwn(since, now time.Time) bool {
 		g.node.goWithTimeout(func(ctx context.Context) {
 			defer c.counting.Store(false)
 			var noneAt *time.Time
-			if n, err := handover.Unfinished(ctx, g.vips, ports); n == 0 && err == nil {
+			if n, err := g.host.countUnfinished(ctx, g.vips, ports); n == 0 && err == nil {
 				noneAt = &now
 			}
 			c.noneAt.Store(noneAt)

@@ -19,13 +19,13 @@ func TestAPeerThatHasAskedMoreHostsDoesNotDriveOffAWorkingActive(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newPair(t, "", 3, 0)
+				s := startSite(t, layout{twoNetworks: true}, 0)
 				active := s.lb1
-				s.twoNetworks, active.front = true, tc.front
+				active.front = tc.front
 				for seq := range uint64(40) {
-					active.after(0, func() {
+					active.inLoop(func() {
 						complaint := election.Complaint{Group: active.name, Seq: 1000 + seq, For: time.Second, Hearing: election.Hearing{Gateway: true, Stations: 9}}
-						active.step(election.Complained{Node: "lb2", Boot: s.lb2.boot, Complaint: complaint})
+						active.step(election.Complained{Node: "lb2", Boot: active.peers.Boots["lb2"], Complaint: complaint})
 					})
 					s.run(50 * ms)
 				}
@@ -40,7 +40,7 @@ func TestAPeerThatHasAskedMoreHostsDoesNotDriveOffAWorkingActive(t *testing.T) {
 // With slow adverts, it has only three rounds before it believes a complaint. The first hosts that it asks may have left.
 func TestAnActiveAsksEveryCandidateBeforeItYields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newPair(t, `advert_interval = "500ms"`, 5, 0)
+		s := startSite(t, layout{cluster: `advert_interval = "500ms"`, hosts: 5}, 0)
 		segment := &s.lb1.segment
 		s.lb1.front, segment.shared.roster = port{mute: true}, roster{}
 		for range 3 {

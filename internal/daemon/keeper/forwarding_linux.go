@@ -23,7 +23,7 @@ type forwarding struct {
 	cfg     forward.Config
 	planner forward.Planner
 	applier *forward.Applier
-	kernel  kernel
+	kernel  forwardTables
 
 	actions   []election.Action       // since the last plan
 	paths     map[string]forward.Path // of the last plan
@@ -41,11 +41,11 @@ type (
 
 // openForwarding creates the applier. It changes nothing yet.
 func (g *group) openForwarding() {
-	g.forwarding.kernel = kernel{vips: g.vips, probe: g.layer4.probe, log: g.log}
+	g.forwarding.kernel = g.host.newTables(g)
 	g.forwarding.paths = make(map[string]forward.Path)
 	g.layer4.translator = nat.New(g.name, g.resetTranslated, g.log)
 	g.forwarding.applier = forward.NewApplier(forward.ApplierConfig{
-		Group: g.name, VIPs: g.vips, Kernel: &g.forwarding.kernel, NAT: &withoutLRO{Translator: g.layer4.translator, log: g.log}, Pins: g.clients.flows.Pins, Log: g.log,
+		Group: g.name, VIPs: g.vips, Kernel: g.forwarding.kernel, NAT: &withoutLRO{Translator: g.layer4.translator, log: g.log}, Pins: g.clients.flows.Pins, Log: g.log,
 		SendFlows: func(flows []dsr.Flow) {
 			for chunk := range slices.Chunk(flows, peers.MaxFlows) {
 				g.peers.Broadcast(peers.Message{Group: g.name, Flows: chunk})

@@ -43,7 +43,7 @@ func TestABalancerThatSharesIsSilentAboutTheVIPUntilItHasGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	left := 0
-	g.forwarding.kernel = kernel{vips: vips, loopback: loopback{del: func() {
+	g.forwarding.kernel = &kernel{vips: vips, loopback: loopback{del: func() {
 		if left++; !muter.State().IPv4.InForce {
 			t.Error("the kernel may answer for a VIP that is still there")
 		}

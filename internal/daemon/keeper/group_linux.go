@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
@@ -54,13 +53,14 @@ type group struct {
 	tiedTo        string                // see config.Config.TiedTo
 	lateSecondary string                // names VIPs that should be on a secondary interface; empty: there are none
 
+	host    *platform
 	node    *node
 	peers   *peers.Peers
 	proxies *supervise.Proxies
 	step    func(election.Event) // passes an event to the machine, and starts the actions that it returns
 
-	gate             *vip.Gate    // checked before each frame that speaks for the VIPs
-	querySocket      *net.UDPConn // for queries on the VIP's segment (E4, silence)
+	gate             *vip.Gate  // checked before each frame that speaks for the VIPs
+	querySocket      peers.Wire // for queries on the VIP's segment (E4, silence)
 	segment          segment
 	trace            trace // causes of the next change of state
 	activeAdvert     activeAdvert
@@ -112,32 +112,32 @@ type (
 )
 
 // openGroup finds the interface, opens its sockets, and creates the machine and the claimer.
-func openGroup(cfg groupConfig, wires sharedWires, boot uint64, now time.Time, log *slog.Logger) (*group, error) {
+func openGroup(n *node, cfg groupConfig, boot uint64) (*group, error) {
 	g := &group{
-		bound: actionTimeout,
-		name:  cfg.name, vips: cfg.vip.Addrs, log: log.With("group", cfg.name), work: make(chan func(context.Context) event, workQueue),
-		segment: segment{asked: make(map[peerHost]time.Time), macs: make(map[netip.Addr]net.HardwareAddr), listHosts: vip.SegmentHosts},
+		host: n.host, bound: actionTimeout,
+		name: cfg.name, vips: cfg.vip.Addrs, log: n.log.With("group", cfg.name), work: make(chan func(context.Context) event, workQueue),
+		segment: segment{asked: make(map[peerHost]time.Time), macs: make(map[netip.Addr]net.HardwareAddr)},
 	}
-	ifi, err := vip.Find(cfg.vip.Addrs[0], cfg.iface)
+	ifi, err := g.host.findInterface(cfg.vip.Addrs[0], cfg.iface)
 	if err != nil {
 		return nil, err
 	}
 	g.fixedIfaces = cfg.fixedIfaces
-	if g.vips, g.secondaries, err = cfg.place(ifi, g.vips); err != nil {
+	if g.vips, g.secondaries, err = cfg.place(ifi, g.vips, g.host.findInterface); err != nil {
 		return nil, err
 	}
 	g.iface.vips = cfg.vips
 	g.routes.log, g.routes.due = g.log, make(chan struct{}, 1)
 	g.iface.set(ifi)
-	g.segment.g, g.segment.shared = g, wires.of(ifi)
+	g.segment.g, g.segment.shared = g, n.wires.of(ifi)
 	cfg.vip.Budget = &g.segment.shared.budget
 	g.index = ifi.Index
 	g.movedByHook, g.peerAddrs = cfg.hook != nil, make(map[peers.ID]*peers.PeerAddrs)
 	g.readiness.peers = make(map[peers.ID]peers.Readiness)
-	if g.link, err = vip.OpenLink(ifi); err != nil {
+	if g.link, err = g.host.openLink(ifi); err != nil {
 		return nil, err
 	}
-	if g.wire, err = vip.OpenWireWithin(ifi, cfg.vip.Budget); err != nil {
+	if g.wire, err = g.host.openWire(ifi, cfg.vip.Budget); err != nil {
 		return nil, errors.Join(err, g.link.Close())
 	}
 	if cfg.hook != nil {
@@ -145,7 +145,7 @@ func openGroup(cfg groupConfig, wires sharedWires, boot uint64, now time.Time, l
 		cfg.vip.Mover = newMover(cfg, &g.iface, g.log)
 	}
 	cfg.vip.SkipTaken = true
-	if err := g.openClaimer(cfg, wires); err != nil {
+	if err := g.openClaimer(cfg, n.wires); err != nil {
 		return nil, errors.Join(err, g.close())
 	}
 	g.clients, g.selfTester = newClients(g, cfg.vip.Addrs), newSelfTester(g, g.vips)
@@ -159,7 +159,7 @@ func openGroup(cfg groupConfig, wires sharedWires, boot uint64, now time.Time, l
 	if cfg.hook != nil {
 		cfg.election.AnswerTimeout = g.bound + time.Second
 	}
-	if g.machine, err = election.New(cfg.election, now); err != nil {
+	if g.machine, err = election.New(cfg.election, n.since); err != nil {
 		return nil, errors.Join(err, g.close())
 	}
 	return g, nil
@@ -181,14 +181,14 @@ func (g *group) configure(cfg groupConfig) {
 // openClaimer creates the claimer, its gate, and the muter that keeps the kernel silent about the VIPs.
 func (g *group) openClaimer(cfg groupConfig, wires sharedWires) error {
 	var err error
-	if g.muter, err = vip.OpenMuter(g.iface.current(), cfg.name, g.vips...); err != nil {
+	if g.muter, err = g.host.openMuter(g.iface.current(), cfg.name, g.vips...); err != nil {
 		return err
 	}
-	if g.querySocket, err = peers.OpenWire(g.iface.current().Name); err != nil {
+	if g.querySocket, err = g.host.network.OpenWire(g.iface.current().Name); err != nil {
 		return err
 	}
 	interval := cfg.election.AdvertInterval
-	g.gate = vip.NewGate(max(2*interval, gateLimit), max(interval, gateLimit))
+	g.gate = g.host.newGate(max(2*interval, gateLimit), max(interval, gateLimit))
 	cfg.vip.Muter, cfg.vip.Gate = g.muter, g.gate.Allow
 	for _, s := range g.secondaries {
 		if err := s.open(g.name, cfg.vip, &wires.of(s.found).budget, g.log); err != nil {
@@ -223,6 +223,13 @@ func (g *group) run(ctx context.Context, p *peers.Peers, emit func(event)) error
 	eg.Go(func() error {
 		return g.forwarding.applier.Run(ctx, func(r forward.Result) { emit(planApplied{g, r}) })
 	})
+	eg.Go(func() error { return p.ServeWire(ctx, g.querySocket) })
+	return eg.Wait()
+}
+
+// runKernelJobs runs the parts that talk to the kernel by themselves, until ctx ends.
+func (g *group) runKernelJobs(ctx context.Context, p *peers.Peers, emit func(event)) error {
+	eg, ctx := errgroup.WithContext(ctx)
 	eg.Go(func() error { return g.clients.publish(ctx, p.Channel) })
 	eg.Go(func() error { return g.clients.runResets(ctx) })
 	eg.Go(func() error { g.layer4.probe.run(ctx); return nil })
@@ -233,7 +240,6 @@ func (g *group) run(ctx context.Context, p *peers.Peers, emit func(event)) error
 		eg.Go(func() error { return g.selfTester.run(ctx, p, emit) })
 		eg.Go(func() error { return g.selfTester.reflect(ctx, p) })
 	}
-	eg.Go(func() error { return p.ServeWire(ctx, g.querySocket) })
 	return eg.Wait()
 }
 
@@ -314,7 +320,7 @@ func (g *group) query(q election.Query) {
 		g.log.Error("query not sent", "err", err)
 	}
 	if ifi := g.claimer.Summary().Interface; ifi.Index != 0 && g.segment.takeNudge(q) {
-		if err := g.node.nudges.Send(ifi, q.Addr); err != nil {
+		if err := g.host.nudge(ifi, q.Addr); err != nil {
 			g.log.Debug("a silent peer is not nudged", "err", err)
 		}
 	}
@@ -350,12 +356,7 @@ func (g *group) rebind(greets bool) {
 	if now.Index == g.index || now.Index == 0 {
 		return
 	}
-	raw, err := g.querySocket.SyscallConn()
-	if err == nil {
-		var bound error
-		err = raw.Control(func(fd uintptr) { bound = unix.BindToDevice(int(fd), now.Name) })
-		err = errors.Join(err, bound)
-	}
+	err := g.querySocket.Bind(now.Name)
 	if greets {
 		g.peers.LeaveSegment(g.index)
 		err = errors.Join(err, g.peers.JoinSegment(now.Name, g.iface.current().Addr.Addr()))
@@ -406,7 +407,10 @@ func (g *group) actionFunc(a election.Action) func(context.Context) event {
 // for an address on any interface, so the VIPs must have left the loopback interface by then.
 func (g *group) close() error {
 	g.vrrp.close()
-	errs := []error{g.forwarding.kernel.close()}
+	var errs []error
+	if g.forwarding.kernel != nil {
+		errs = append(errs, g.forwarding.kernel.close())
+	}
 	if g.claimer != nil {
 		bound, cancel := context.WithTimeout(context.Background(), g.bound)
 		defer cancel()

@@ -94,5 +94,5 @@ func (l *loop) connectionsLeft(g *group, now time.Time) (left int, known bool) {
 		g.closing = closingSockets{}
 		return p.Connections, true
 	}
-	return g.closing.count(now, g.vips), true
+	return g.closing.count(l.host, now, g.vips), true
 }

@@ -41,6 +41,8 @@ type Keeper struct {
 	log     *slog.Logger
 	admin   *net.UnixListener
 	loop    *loop
+	alarm   *alarm.Alarm
+	nudges  *vip.Nudges // to and from peers, when adverts are missing
 	orphans *supervise.Orphans
 	closers []func() error
 
@@ -76,11 +78,49 @@ func New(cfg *config.Config, version string, level *slog.LevelVar, log *slog.Log
 }
 
 // build creates the loop and everything that it works with.
-func (k *Keeper) build(version string, loops int, level *slog.LevelVar) error {
-	cfg, now := k.cfg, time.Now()
+func (k *Keeper) build(version string, loops int, level *slog.LevelVar) (err error) {
+	cfg := k.cfg
 	level.Set(cfg.Log.Level)
+	if err := peers.Free(cfg.Cluster.AdvertPort); err != nil { // otherwise a second balancer on this host would treat the first one's VIP as left by a killed keeper
+		return err
+	}
+	if did, err := removeLeftRoutes(); len(did) > 0 || err != nil {
+		k.log.Warn("an earlier keeper may have left routes", "did", did, "err", err)
+	}
+	if k.alarm, err = alarm.New(); err != nil {
+		return err
+	}
+	k.closers = append(k.closers, func() error { k.alarm.Close(); return nil })
+	if err := k.buildLoop(k.linux(), k.orphans.Any()); err != nil {
+		return err
+	}
+	l := k.loop
+	if len(l.groups) > 0 { // without VIPs, a balancer needs no rights
+		k.removeLeftFences()
+		if k.nudges, err = vip.ListenForNudges(); err != nil {
+			return err
+		}
+		k.closers = append(k.closers, k.nudges.Close)
+		k.openBlackout()
+	}
+	k.openSystemd()
+	if err := k.buildProcesses(loops); err != nil {
+		return err
+	}
+	l.connect()
+	k.openTesters()
+	l.reloads = l.newReloader(k.first, version, level)
+	return nil
+}
+
+// buildLoop creates the loop with its groups and its peers. hasOrphans says that an earlier keeper has left proxies.
+func (k *Keeper) buildLoop(host *platform, hasOrphans bool) error {
+	cfg := k.cfg
 	l := &loop{
-		node:    node{name: cfg.Node.Name, interval: cfg.Cluster.AdvertInterval, since: now, log: k.log, commands: make(commands)},
+		node: node{
+			name: cfg.Node.Name, interval: cfg.Cluster.AdvertInterval, since: time.Now(),
+			host: host, log: k.log, commands: make(commands),
+		},
 		events:  make(chan event, eventQueue),
 		links:   newBackendLinks(),
 		serving: newServingState(cfg.Cluster.AdvertInterval),
@@ -90,18 +130,12 @@ func (k *Keeper) build(version string, loops int, level *slog.LevelVar) error {
 	boot := newBoot()
 	l.transitions.boot = boot
 	k.loop = l
-	if err := peers.Free(cfg.Cluster.AdvertPort); err != nil { // otherwise a second balancer on this host would treat the first one's VIP as left by a killed keeper
-		return err
-	}
-	if did, err := removeLeftRoutes(); len(did) > 0 || err != nil {
-		k.log.Warn("an earlier keeper may have left routes", "did", did, "err", err)
-	}
 	k.closers = append(k.closers, l.voting.close) // runs after those of the groups
 	l.wires = make(sharedWires)
 	for _, gc := range groupConfigs(cfg) {
-		gc.vip.Adopt = k.orphans.Any() // their connections need the address
+		gc.vip.Adopt = hasOrphans // their connections need the address
 		gc.vip.LeaseLimit = leaseLimit(cfg)
-		g, err := openGroup(gc, l.wires, boot, now, k.log)
+		g, err := openGroup(&l.node, gc, boot)
 		if err != nil {
 			return err
 		}
@@ -121,33 +155,12 @@ func (k *Keeper) build(version string, loops int, level *slog.LevelVar) error {
 	if err := l.openVoting(cfg.Cluster.Voters, boot); err != nil {
 		return err
 	}
-	if l.alarm, err = alarm.New(); err != nil {
-		return err
-	}
-	k.closers = append(k.closers, func() error { l.alarm.Close(); return nil })
-	if err := l.peers.Watch(l.alarm); err != nil {
-		return err
-	}
-	if len(l.groups) > 0 { // without VIPs, a balancer needs no rights
-		if l.nudges, err = vip.ListenForNudges(); err != nil {
-			return err
-		}
-		k.closers = append(k.closers, l.nudges.Close)
-		k.openBlackout()
-	}
 	if g := l.discoveryGroup(); g != nil {
 		if err := l.peers.JoinSegment(g.iface.current().Name, g.iface.current().Addr.Addr()); err != nil {
 			return err
 		}
 	}
 	l.pauses.Limit = election.PauseAfter(l.node.interval)
-	k.openSystemd()
-	if err := k.buildProcesses(loops); err != nil {
-		return err
-	}
-	l.connect()
-	k.openTesters()
-	l.reloads = l.newReloader(k.first, version, level)
 	return nil
 }
 
@@ -166,7 +179,7 @@ func openPeers(l *loop, boot uint64, cfg *config.Config) (*peers.Peers, error) {
 		}
 		set.VIPs = g.iface.vips
 	}
-	return peers.Open(set, peers.Loop{
+	return peers.Open(l.host.network, set, peers.Loop{
 		Advert: l.handleAdvert,
 		Relay: func(to netip.AddrPort, datagram []byte) {
 			l.supervisor.Control.Send(&ipc.RelayQuery{To: to, Datagram: datagram})
@@ -301,6 +314,46 @@ func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
 		k.log.Info("adverts may be late on a busy machine: there is no real-time priority; CAP_SYS_NICE or RLIMIT_RTPRIO grants it", "err", err)
 	}
 	l := k.loop
+	err := k.runLoop(ctx, force, func(work context.Context, g *errgroup.Group) { k.startHostJobs(work, g, force) })
+	k.orphans.RemoveSocket()
+	k.log.Info("balancer ended", "node", l.node.name)
+	if err == nil && l.applier.restarting && ctx.Err() == nil {
+		return ErrRestart
+	}
+	return err
+}
+
+// startHostJobs starts what needs the real host: its processes, its signals, and the news of its kernel.
+func (k *Keeper) startHostJobs(work context.Context, g *errgroup.Group, force <-chan struct{}) {
+	l := k.loop
+	l.keepAlive = func(c *children.Child, grace time.Duration) {
+		g.Go(func() error { return c.Run(work, force, l.emit, grace) })
+	}
+	l.tracks.set(k.cfg.Tracks)
+	k.findLeftovers()
+	l.cleanNATTables()
+	if err := l.watchTables(); err != nil {
+		k.log.Warn("tables that another program removes will not be restored", "err", err)
+	}
+	if runtime.NumCPU() == 1 {
+		l.goBackground(func(ctx context.Context) { children.CollectAlone(ctx, spareBytes) })
+	} else {
+		l.goBackground(children.CollectSmallHeap)
+	}
+	g.Go(func() error { k.alarm.Guard(work, k.nudges.File(), l.peers.SendOverdue); return nil })
+	g.Go(func() error { watchAddresses(work, l.groups, &l.node, l.links); return nil })
+	g.Go(func() error { l.links.run(work, l.emit); return nil })
+	g.Go(func() error { return k.listenForReloads(work) })
+	g.Go(func() error { return k.listenForLogs(work) })
+	for _, gr := range l.groups {
+		g.Go(func() error { return gr.runKernelJobs(work, l.peers, l.emit) })
+	}
+}
+
+// runLoop runs the loop with its groups and its peers, and returns when all goroutines have ended. startJobs adds those
+// that do not go through the [platform], and sets keepAlive.
+func (k *Keeper) runLoop(ctx context.Context, force <-chan struct{}, startJobs func(context.Context, *errgroup.Group)) error {
+	l := k.loop
 	work, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	g, work := errgroup.WithContext(work)
@@ -308,7 +361,7 @@ func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
 	l.emit = func(ev event) {
 		select {
 		case l.events <- ev:
-			l.alarm.Ring()
+			l.host.alarm.Ring()
 		case <-work.Done():
 		}
 	}
@@ -323,28 +376,9 @@ func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
 	l.goBackground = func(f func(context.Context)) {
 		g.Go(func() error { f(work); return nil })
 	}
-	l.keepAlive = func(c *children.Child, grace time.Duration) {
-		g.Go(func() error { return c.Run(work, force, l.emit, grace) })
-	}
-	l.tracks.set(k.cfg.Tracks)
-	k.findLeftovers()
-	l.cleanNATTables()
-	if err := l.watchTables(); err != nil {
-		k.log.Warn("tables that another program removes will not be restored", "err", err)
-	}
+	startJobs(work, g)
 	l.begin()
-
-	if runtime.NumCPU() == 1 {
-		l.goBackground(func(ctx context.Context) { children.CollectAlone(ctx, spareBytes) })
-	} else {
-		l.goBackground(children.CollectSmallHeap)
-	}
-	g.Go(func() error { l.alarm.Guard(work, l.nudges.File(), l.peers.SendOverdue); return nil })
 	g.Go(func() error { return l.peers.Run(work) })
-	g.Go(func() error { watchAddresses(work, l.groups, &l.node, l.links); return nil })
-	g.Go(func() error { l.links.run(work, l.emit); return nil })
-	g.Go(func() error { return k.listenForReloads(work) })
-	g.Go(func() error { return k.listenForLogs(work) })
 	for _, gr := range l.groups {
 		g.Go(func() error { return gr.run(work, l.peers, l.emit) })
 	}
@@ -363,13 +397,7 @@ func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
 	if !l.peers.Secured() {
 		k.log.Warn("adverts are not authenticated: anybody who reaches their port can move the VIP; set balancer_key_file", "port", k.cfg.Cluster.AdvertPort)
 	}
-	err := g.Wait()
-	k.orphans.RemoveSocket()
-	k.log.Info("balancer ended", "node", l.node.name)
-	if err == nil && l.applier.restarting && ctx.Err() == nil {
-		return ErrRestart
-	}
-	return err
+	return g.Wait()
 }
 
 // Close releases what New has acquired, and the VIPs if they are held. It may be called twice.

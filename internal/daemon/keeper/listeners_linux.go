@@ -9,7 +9,6 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/listen"
 )
 
 // The pauses between two searches for other programs on the frontends' ports: at rest, and while there is one.
@@ -17,7 +16,6 @@ const scanInterval, rescanInterval = 15 * time.Second, 2 * time.Second
 
 // foreignListeners are the other programs that listen on the ports of frontends.
 type foreignListeners struct {
-	scanner  listen.Scanner
 	scanning bool
 	cfg      *config.Config // of the last scan
 	due      time.Time
@@ -50,7 +48,7 @@ func (l *loop) reconcileListeners(now time.Time) {
 		for _, v := range cfg.VIPs {
 			vips = append(vips, v.Address)
 		}
-		found, err := f.scanner.Scan(socketsOf(cfg.Frontends), vips)
+		found, err := l.host.scanListeners(socketsOf(cfg.Frontends), vips)
 		if err != nil {
 			l.log.Debug("cannot look for other programs on the ports of the frontends", "err", err)
 		}

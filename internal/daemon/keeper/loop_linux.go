@@ -43,8 +43,8 @@ type node struct {
 	name     string
 	interval time.Duration // of adverts
 	since    time.Time     // when this keeper was started
-	nudges   *vip.Nudges   // to and from peers, when adverts are missing
-	wires    sharedWires   // unchanged after the start
+	host     *platform
+	wires    sharedWires // unchanged after the start
 	blackout blackout
 	log      *slog.Logger
 
@@ -54,7 +54,7 @@ type node struct {
 	commands   commands  // operators' orders that are not done yet
 	changed    bool      // control has not been sent the newest state
 
-	// [Keeper.Run] sets these functions. Everything that they start ends with the keeper.
+	// These functions are set when the keeper runs. Everything that they start ends with the keeper.
 
 	emit          func(event)                                  // passes an event to the loop
 	goWithTimeout func(func(context.Context))                  // runs a short job, which has as much time as an action
@@ -78,7 +78,6 @@ type loop struct {
 	reloads      *reload.Reloader
 	notifier     systemdNotifier
 	events       chan event
-	alarm        *alarm.Alarm // rings for each event, and when adverts arrive
 	transitions  transitionRecorder
 	speaker      *speaker // nil: no routers are informed
 	rehearsals   rehearsals
@@ -118,14 +117,14 @@ func (l *loop) connect() {
 func (l *loop) run(ctx context.Context, force <-chan struct{}, broken <-chan struct{}) error {
 	ctx, l.applier.stop = context.WithCancel(ctx)
 	defer l.applier.stop()
-	defer context.AfterFunc(ctx, l.alarm.Ring)()
+	defer context.AfterFunc(ctx, l.host.alarm.Ring)()
 	var bound <-chan time.Time
 	for {
 		now := time.Now()
 		wait := max(0, l.deadline(now).Sub(now))
-		l.alarm.Reset(wait)
+		l.host.alarm.Reset(wait)
 		l.pauses.Waiting(wait)
-		if err := l.alarm.Wait(); err != nil {
+		if err := l.host.alarm.Wait(); err != nil {
 			return err
 		}
 		l.afterPause()
@@ -476,7 +475,7 @@ func (l *loop) reconcile(now time.Time) {
 		g.reconcileReach()
 		g.segment.observe(now)
 		g.reconcileSplits(now)
-		g.returnRoutes.check(now, g.vips)
+		g.returnRoutes.check(l.host, now, g.vips)
 		l.reconcileArrivals(g, now)
 	}
 	l.reconcileMoves(now)

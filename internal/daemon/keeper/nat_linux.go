@@ -203,7 +203,7 @@ func (g *group) abortClientsFromVIPs() {
 		return
 	}
 	g.node.goBackground(func(ctx context.Context) {
-		n, err := handover.Abort(context.WithoutCancel(ctx), vips, func(f handover.Flow) bool { // also if the keeper stops
+		n, err := g.host.abortConnections(context.WithoutCancel(ctx), vips, func(f handover.Flow) bool { // also if the keeper stops
 			return slices.ContainsFunc(services, func(s nat.Service) bool { return s.Serves(f.Client) })
 		})
 		if n > 0 {

@@ -28,7 +28,7 @@ func takenVIPs(ctx context.Context, next, running *config.Config, wires sharedWi
 			if g.hook != nil || slices.ContainsFunc(running.VIPs, func(v config.VIP) bool { return v.Address == a }) {
 				continue
 			}
-			_, secondaries, err := g.place(home, []netip.Addr{g.vip.Addrs[0], a})
+			_, secondaries, err := g.place(home, []netip.Addr{g.vip.Addrs[0], a}, vip.Find)
 			if err != nil {
 				return nil, err
 			}

@@ -2,6 +2,8 @@ package keeper
 
 import (
 	"cmp"
+	"errors"
+	"net/netip"
 	"os"
 	"regexp"
 	"strings"
@@ -10,30 +12,30 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
-	"github.com/tandem-lb/tandem/internal/forward"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/vip"
-	"github.com/tandem-lb/tandem/vip/viptest"
 )
 
 const (
 	ms = time.Millisecond
 
 	withWitness = `policy = "safety"
-voters = ["lb1=10.77.0.4", "lb2=10.77.0.5", "witness=10.77.0.6"]
+voters = ["lb1=10.77.0.5", "lb2=10.77.0.4", "witness=10.77.0.99"]
 balancer_key_file = "balancer.key"`
 )
 
 // outage is a fault for which a document gives a time.
 type outage struct {
-	name    string
-	after   string // the text that comes before the time
-	cluster string // keys of [cluster]
-	hosts   int    // on the segment, besides the balancers; default 3
+	name   string
+	after  string // the text that comes before the time
+	layout layout
 
 	// takes is the longest time that the decisions take, in whole milliseconds. It must be more than half of the
-	// documented time, unless mostly names what else takes that time.
+	// documented time, unless mostly names what else takes that time. Each event restarts the reconcileInterval, so a new
+	// periodic message can shift it by that much.
 	takes  time.Duration
 	mostly string
 	// cycle is the period of the slowest timer that matters. The fault is tried after each advert in that time.
@@ -58,11 +60,6 @@ func unnoticed(fault func(s *site)) func(*site) time.Duration {
 	}
 }
 
-// report lets a balancer learn new facts.
-func (b *balancer) report(change func(*readiness.Facts)) {
-	b.after(0, func() { change(&b.facts); b.loop.dirty = true })
-}
-
 // checksKnow returns how long the health checks take at most to find that a backend answers nothing.
 func (s *site) checksKnow() time.Duration {
 	c := s.config.Pools[0].Check
@@ -79,16 +76,15 @@ func (s *site) restartBoth() time.Duration {
 	s.lb1.losePower()
 	s.lb2.losePower()
 	s.run(time.Second)
-	s.lb1, s.lb2, s.owner = s.start("lb1", s.segment.Station()), s.start("lb2", s.segment.Station()), nil
+	s.owner = nil
+	s.lb1.start()
+	s.lb2.start()
 	return time.Second + s.until("a balancer has the VIP", func() bool { return s.owner != nil })
 }
 
 // withYoungActive restarts the pair, and returns just after an advert of an lb1 that has been active for a second.
 func (s *site) withYoungActive() {
 	s.restartBoth()
-	if s.owner != s.lb1 {
-		s.lb1, s.lb2 = s.lb2, s.lb1
-	}
 	s.run(time.Second)
 	s.untilAdvert()
 }
@@ -104,25 +100,14 @@ func powerLossWithoutBudget(u vip.Urgency) func(*site) time.Duration {
 	}
 }
 
-// watchSilentHost cuts the power of lb1, and lets lb2 watch that host. The result reports whether lb2 has given it up.
-func (s *site) watchSilentHost(pauseTime time.Duration) (givenUp func() bool) {
+// watchSilentHost cuts the power of lb1. The result reports whether lb2 has given that host up.
+func (s *site) watchSilentHost() (givenUp func() bool) {
 	s.lb1.losePower()
 	s.takeover()
-	gone, emit := false, s.lb2.node.emit
-	s.lb2.node.emit = func(ev event) {
-		if _, ok := ev.(hostGone); ok {
-			s.after(0, func() { gone = true })
-		}
-		emit(ev)
-	}
-	s.lb2.forwarding.cfg.PauseTime = pauseTime
-	s.lb2.watchHost(forward.Watch{Node: "lb1", Addr: s.lb1.addr})
-	return func() bool { return gone }
+	return func() bool { return s.lb2.forwarding.out.Watch.Node == "" }
 }
 
-func untilGivenUp(s *site) time.Duration {
-	return s.until("the host is given up", s.watchSilentHost(s.config.Proxy.PauseTime))
-}
+func untilGivenUp(s *site) time.Duration { return s.until("the host is given up", s.watchSilentHost()) }
 
 var outages = []outage{
 	{
@@ -150,7 +135,7 @@ var outages = []outage{
 		fault: func(s *site) time.Duration {
 			s.lb2.losePower()
 			s.run(2 * time.Second)
-			s.lb2 = s.start("lb2", s.segment.Station())
+			s.lb2.start()
 			s.run(100 * ms)
 			s.untilAdvert()
 			s.lb1.losePower()
@@ -160,12 +145,11 @@ var outages = []outage{
 	{
 		name: "power loss just before the backup finds a backend", after: "or after another fault | up to", takes: 100 * ms,
 		fault: func(s *site) time.Duration {
-			found := s.lb2.facts.Backends
-			s.lb2.report(func(f *readiness.Facts) { f.Backends.Up, f.Backends.LivePools = 0, 0 })
+			s.lb2.proxy.sees(0, 0)
 			s.run(100 * ms)
 			s.untilAdvert()
 			s.lb1.losePower()
-			s.after(20*ms, func() { s.lb2.report(func(f *readiness.Facts) { f.Backends = found }) })
+			s.after(20*ms, func() { s.lb2.proxy.sees(4, 2) })
 			return s.takeover()
 		},
 	},
@@ -174,8 +158,8 @@ var outages = []outage{
 		fault: func(s *site) time.Duration {
 			s.lb2.losePower()
 			s.run(2 * time.Second)
-			s.lb2 = s.start("lb2", s.segment.Station())
-			s.lb2.starting = true
+			s.lb2.start()
+			s.lb2.awaitApplier()
 			s.untilAdvert()
 			s.lb1.losePower()
 			return s.takeover()
@@ -186,13 +170,13 @@ var outages = []outage{
 		fault: func(s *site) time.Duration {
 			s.lb1.kill()
 			s.takeover()
-			s.lb2.after(0, func() { s.lb2.step(election.PeerGone{Node: "lb1"}) })
+			s.lb2.control.say(&ipc.Dismissed{Node: "lb1"})
 			s.run(time.Second)
-			s.lb1 = s.start("lb1", s.lb1.station)
+			s.lb1.start()
 			s.run(time.Second)
-			s.lb2.report(func(f *readiness.Facts) { f.LostLink = "eth1" })
+			s.lb2.loop.emit(linksLost{"eth1"})
 			s.until("lb1 has the VIP", func() bool { return s.owner == s.lb1 })
-			s.lb2.report(func(f *readiness.Facts) { f.LostLink = "" })
+			s.lb2.loop.emit(linksLost{})
 			s.run(2 * time.Second)
 			s.untilAdvert()
 			s.lb1.losePower()
@@ -208,25 +192,27 @@ var outages = []outage{
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.front = dead }),
 	},
 	{
-		name: "receives nothing", after: "it receives nothing, but sends | up to", takes: 380 * ms, cycle: 750 * ms,
+		name: "receives nothing", after: "it receives nothing, but sends | up to", takes: 360 * ms, cycle: 750 * ms,
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.front.deaf = true }),
 	},
 	{
-		name: "receives nothing, beside one host", after: "with fewer than two other hosts on the segment, up to", takes: 1340 * ms, cycle: 750 * ms,
-		hosts: 1, fault: moves(func(_ *site, lb1 *balancer) { lb1.front.deaf = true }),
+		name: "receives nothing, beside one host", after: "with fewer than two other hosts on the segment, up to", takes: 1380 * ms, cycle: 750 * ms,
+		layout: layout{hosts: 1}, fault: moves(func(_ *site, lb1 *balancer) { lb1.front.deaf = true }),
 	},
 	{
 		name: "stopped in order", after: "it is stopped in order: SIGTERM, upgrade, reboot |",
-		fault: unnoticed(func(s *site) { s.lb1.after(0, func() { s.lb1.step(election.Shutdown{}) }) }),
+		fault: unnoticed(func(s *site) { s.lb1.stop() }),
 	},
 	{
 		name: "fewer backends", after: "serves on, and hands over after", takes: 10 * time.Second,
-		fault: moves(func(_ *site, lb1 *balancer) { lb1.report(func(f *readiness.Facts) { f.Backends.Up = 1 }) }),
+		fault: moves(func(_ *site, lb1 *balancer) { lb1.proxy.sees(1, 2) }),
 	},
 	{
 		name: "a track fails", after: "serves on, and hands over after", takes: 10 * time.Second,
 		fault: moves(func(_ *site, lb1 *balancer) {
-			lb1.report(func(f *readiness.Facts) { f.FailingTracks = []readiness.Track{{Name: "disk", Weight: 100}} })
+			disk := &trackState{cfg: config.Track{Name: "disk", Weight: 100}}
+			lb1.loop.tracks.all = []*trackState{disk}
+			lb1.loop.emit(trackRan{disk, errors.New("full")})
 		}),
 	},
 	{
@@ -242,7 +228,7 @@ var outages = []outage{
 		fault: (*site).restartBoth,
 	},
 	{
-		name: "both restart, and a seed is silent", after: "If an address in `join` is silent, a start takes up to", takes: 3 * time.Second,
+		name: "both restart, and a seed is silent", after: "If an address in `join` is silent, a start takes up to", takes: 2999 * ms,
 		fault: func(s *site) time.Duration {
 			usual := s.restartBoth()
 			s.silentSeed = true
@@ -250,10 +236,10 @@ var outages = []outage{
 		},
 	},
 	{
-		name: "clients are told to reconnect", after: "It tells their clients to reconnect after a silence of", takes: 4000 * ms, fault: untilGivenUp,
+		name: "clients are told to reconnect", after: "It tells their clients to reconnect after a silence of", takes: 3999 * ms, fault: untilGivenUp,
 	},
 	{
-		name: "the switch stalls", after: "the pair is as it was within", takes: 403 * ms, cycle: 460 * ms, mostly: "a margin for the switch's ports",
+		name: "the switch stalls", after: "the pair is as it was within", takes: 423 * ms, cycle: 460 * ms, mostly: "a margin for the switch's ports",
 		fault: func(s *site) time.Duration {
 			s.lb1.front, s.lb2.front = dead, dead
 			s.run(3 * time.Second)
@@ -264,54 +250,66 @@ var outages = []outage{
 		},
 	},
 	{
-		name: "two networks, front link lost", after: "its front port loses the link | up to", takes: 420 * ms, cycle: 240 * ms,
-		fault: moves(func(s *site, lb1 *balancer) { s.twoNetworks, lb1.front = true, dead; lb1.setCarrier(false) }),
+		name: "two networks, front link lost", after: "its front port loses the link | up to", takes: 410 * ms, cycle: 240 * ms,
+		layout: layout{twoNetworks: true},
+		fault:  moves(func(_ *site, lb1 *balancer) { lb1.front = dead; lb1.setCarrier(false) }),
 	},
 	{
-		name: "two networks, front port dead", after: "its front port is dead, with the link up | up to", takes: 1230 * ms, cycle: 750 * ms,
-		fault: moves(func(s *site, lb1 *balancer) { s.twoNetworks, lb1.front = true, dead }),
+		name: "two networks, front port dead", after: "its front port is dead, with the link up | up to", takes: 1240 * ms, cycle: 750 * ms,
+		layout: layout{twoNetworks: true},
+		fault:  moves(func(_ *site, lb1 *balancer) { lb1.front = dead }),
 	},
 	{
 		name: "two networks, back link lost", after: "its back port loses the link | up to", mostly: "the kernel's news of the link",
-		fault: moves(func(_ *site, lb1 *balancer) { lb1.report(func(f *readiness.Facts) { f.LostLink = "eth1" }) }),
+		layout: layout{twoNetworks: true},
+		fault:  moves(func(_ *site, lb1 *balancer) { lb1.loop.emit(linksLost{"eth1"}) }),
 	},
 	{
 		name: "no backend is reached", after: "until the checks know: up to", takes: 11900 * ms, cycle: 60 * ms,
 		fault: func(s *site) time.Duration {
-			s.lb1.report(func(f *readiness.Facts) { f.Backends.Up, f.Backends.LivePools = 0, 0 })
+			s.lb1.proxy.sees(0, 0)
 			return s.checksKnow() + s.takeover()
 		},
 	},
 	{
 		name: "only some pools are reached", after: "it reaches the backends of only some pools | up to", takes: 10060 * ms, cycle: 60 * ms,
 		fault: moves(func(_ *site, lb1 *balancer) {
-			lb1.report(func(f *readiness.Facts) { f.Backends.Up, f.Backends.LivePools = 3, 1 })
+			lb1.proxy.sees(3, 1)
 		}),
 	},
 	{
 		name: "two networks, the backup's front port dead", after: "the backup's front port is dead |",
-		fault: unnoticed(func(s *site) { s.twoNetworks, s.lb2.front = true, dead }),
+		layout: layout{twoNetworks: true},
+		fault:  unnoticed(func(s *site) { s.lb2.front = dead }),
 	},
 	{
-		name: "two networks, the backup's clients", after: `with ` + "`spread` or `announce = \"all\"`" + `, up to`, takes: 1500 * ms, cycle: 750 * ms,
+		name: "two networks, the backup's clients", after: `with ` + "`spread` or `announce = \"all\"`" + `, up to`, takes: 1490 * ms, cycle: 750 * ms,
+		layout: layout{twoNetworks: true},
 		fault: func(s *site) time.Duration {
-			s.twoNetworks, s.lb2.front = true, dead
+			s.lb2.front = dead
 			return s.until("lb2 gives up its share", func() bool { return s.lb2.readiness.verdict.Excluded != "" })
 		},
 	},
 	{
 		name: "the BGP session ends", after: "and the VIP is in none of its subnets | up to", mostly: "the router",
-		fault: moves(func(_ *site, lb1 *balancer) { lb1.report(func(f *readiness.Facts) { f.Unrouted = viptest.VIP4 }) }),
+		fault: moves(func(_ *site, lb1 *balancer) {
+			lb1.inLoop(func() {
+				ifi := lb1.iface.current()
+				ifi.Own = []netip.Prefix{netip.PrefixFrom(lb1.addr, 28)}
+				lb1.iface.set(ifi)
+				lb1.loop.speaker = &speaker{Process: newProcess(supervise.SpeakerName, lb1.log)}
+			})
+		}),
 	},
 	{
 		name: "the proxy crashes", after: "the active's proxy crashes or is killed | up to", mostly: "the end of the process",
 		fault: moves(func(_ *site, lb1 *balancer) {
-			lb1.report(func(*readiness.Facts) { lb1.loop.supervisor.Ended(children.Ended{Child: lb1.proxy}) })
+			lb1.loop.emit(children.Ended{Child: lb1.proxy.child})
 		}),
 	},
 	{
-		name: "the proxy hangs", after: "| its proxy hangs | up to", takes: 1060 * ms, cycle: 240 * ms,
-		fault: moves(func(_ *site, lb1 *balancer) { lb1.proxyHangs = true }),
+		name: "the proxy hangs", after: "| its proxy hangs | up to", takes: 1080 * ms, cycle: 240 * ms,
+		fault: moves(func(_ *site, lb1 *balancer) { lb1.proxy.hangs = true }),
 	},
 	{
 		name: "the only keeper is killed", after: "the only balancer's keeper is killed | up to", takes: 1380 * ms,
@@ -320,7 +318,8 @@ var outages = []outage{
 			s.lb2.losePower()
 			s.lb1.kill()
 			s.run(s.restartSec())
-			s.lb1 = s.start("lb1", s.lb1.station)
+			s.owner = nil
+			s.lb1.start()
 			return s.restartSec() + s.until("lb1 has the VIP", func() bool { return s.owner == s.lb1 })
 		},
 	},
@@ -329,17 +328,17 @@ var outages = []outage{
 		fault: unnoticed(func(s *site) { s.noDirect = true }),
 	},
 	{
-		name: "a split heals", after: "the split heals | up to", takes: 20 * ms, cycle: 60 * ms,
+		name: "a split heals", after: "the split heals | up to", takes: 19 * ms, cycle: 60 * ms,
 		fault: func(s *site) time.Duration {
 			s.split = true
 			s.takeover()
-			s.run(time.Second)
+			s.run(time.Second + latency) // the adverts have just been lost
 			s.split = false
 			return s.until("only lb2 answers for the VIP", func() bool { return s.lb1.machine.Fenced() && s.owner == s.lb2 })
 		},
 	},
 	{
-		name: "power loss with votes", after: "until its votes have run out | up to", cluster: withWitness,
+		name: "power loss with votes", after: "until its votes have run out | up to", layout: layout{cluster: withWitness},
 		takes: 353 * ms, cycle: 240 * ms,
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.losePower() }),
 	},
@@ -355,7 +354,7 @@ func TestDocumentedOutages(t *testing.T) {
 			var worst time.Duration
 			for phase, interval := time.Duration(0), time.Duration(0); phase <= o.cycle; phase += interval {
 				synctest.Test(t, func(t *testing.T) {
-					s := newPair(t, o.cluster, cmp.Or(o.hosts, 3), phase)
+					s := startSite(t, o.layout, phase)
 					interval = s.config.Cluster.AdvertInterval
 					worst = max(worst, o.fault(s).Truncate(ms))
 				})
@@ -378,7 +377,7 @@ func TestDocumentedOutages(t *testing.T) {
 
 // Votes are scaled by the election's default, and its own tests rely on it.
 func TestTheDefaultAdvertIntervalIsTheElections(t *testing.T) {
-	if got := newSite(t, "", 1).config.Cluster.AdvertInterval; got != election.DefaultAdvertInterval {
+	if got := newSite(t, layout{}).config.Cluster.AdvertInterval; got != election.DefaultAdvertInterval {
 		t.Errorf("a file without advert_interval gives %v, and the election's default is %v", got, election.DefaultAdvertInterval)
 	}
 }
@@ -386,10 +385,8 @@ func TestTheDefaultAdvertIntervalIsTheElections(t *testing.T) {
 // The proxy of a killed keeper serves on, but nothing answers ARP until the backup has taken over. The broken state
 // channel shortens its wait to one round of questions.
 func TestAKilledKeeperIsReplacedAfterOneRoundOfQuestions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newPair(t, "", 3, 0)
+	atSite(t, layout{}, func(t *testing.T, s *site) {
 		s.lb1.kill()
-		s.lb2.after(0, func() { s.lb2.step(election.Gone{Node: "lb1", Boot: s.lb1.boot}) })
 		if got, want := s.takeover().Truncate(ms), 3*ms; got != want {
 			t.Errorf("it takes %v, want %v", got, want)
 		}
@@ -403,12 +400,16 @@ func TestLateAdvertsBuyTimeOnlyWhileTheKernelAnswers(t *testing.T) {
 		want  time.Duration
 	}{
 		{"the power is gone", (*balancer).losePower, 80 * ms},
-		{"only the keeper is silent", (*balancer).kill, 320 * ms},
+		{"only the keeper is silent", func(b *balancer) { b.stalled = true }, 320 * ms},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			s := newPair(t, "", 3, 0)
-			s.lb1.late = 100 * ms
-			s.untilAdvert()
+		atSite(t, layout{}, func(t *testing.T, s *site) {
+			for _, late := range []time.Duration{50 * ms, 100 * ms} { // the second alone would move the VIP
+				s.lb1.stalled = true
+				s.run(election.DefaultAdvertInterval + late - latency)
+				s.lb1.resume()
+				s.run(time.Second)
+				s.untilAdvert()
+			}
 			tc.fault(s.lb1)
 			if got := s.takeover().Truncate(ms); got != tc.want {
 				t.Errorf("%s: it takes %v, want %v", tc.name, got, tc.want)
@@ -420,34 +421,17 @@ func TestLateAdvertsBuyTimeOnlyWhileTheKernelAnswers(t *testing.T) {
 // A deaf backup may hear another host again before it hears the active, when its turn has come already.
 func TestE5ABackupThatHearsAgainTakesNothing(t *testing.T) {
 	for deafFor := 3 * ms; deafFor < 200*ms; deafFor += 5 * ms {
-		synctest.Test(t, func(t *testing.T) {
-			s := newPair(t, "", 3, 0)
+		atSite(t, layout{}, func(t *testing.T, s *site) {
 			s.lb2.front.deaf = true
 			s.run(deafFor)
 			s.lb2.front.deaf = false
-			s.lb2.after(0, func() { s.lb2.segment.ask(time.Now(), solicitation{most: 1}) })
+			s.lb2.inLoop(func() { s.lb2.segment.ask(time.Now(), solicitation{most: 1}) })
 			s.run(time.Second)
 			if s.lb2.machine.Status().Epoch != 1 {
 				t.Errorf("a backup that was deaf for %v has claimed the VIP", deafFor)
 			}
 		})
 	}
-}
-
-// newPair returns a site at which lb1 has been active for long enough to have a history, and for phase more. It has just
-// sent an advert, which is the worst moment to fail.
-func newPair(t *testing.T, cluster string, hosts int, phase time.Duration) *site {
-	s := newSite(t, cluster, hosts)
-	s.lb2, s.lb1 = s.start("lb2", s.segment.Station()), s.start("lb1", s.segment.Station()) // the higher address wins
-	s.until("lb1 has the VIP", func() bool { return s.owner == s.lb1 })
-	s.run(election.DefaultNewFor + phase)
-	s.untilAdvert()
-	return s
-}
-
-func (s *site) untilAdvert() {
-	heard := s.lb2.peers.HeardAt
-	s.until("lb1 sends an advert", func() bool { return s.lb2.peers.HeardAt != heard })
 }
 
 // findTime returns the time that a pattern finds in a file of the repository, whatever its line breaks. The groups are
@@ -473,11 +457,11 @@ func TestAHostKeepsItsConnectionsForJustPauseTime(t *testing.T) {
 	const takeover = 80 * ms
 	for _, pauseTime := range []time.Duration{500 * ms, 1300 * ms, 4000 * ms, 30000 * ms} {
 		for pause, want := range map[time.Duration]bool{pauseTime - 10*ms: false, pauseTime + 10*ms: true} {
-			synctest.Test(t, func(t *testing.T) {
-				s := newPair(t, "", 3, 0)
-				givenUp := s.watchSilentHost(pauseTime)
+			atSite(t, layout{}, func(t *testing.T, s *site) {
+				s.lb2.forwarding.cfg.PauseTime = pauseTime
+				givenUp := s.watchSilentHost()
 				s.run(pause - takeover)
-				s.lb1.front = port{}
+				s.lb1.unpowered = false
 				s.lb1.setCarrier(true)
 				if s.run(time.Second); givenUp() != want {
 					t.Errorf("given up in a pause of %v, with pause_time %v: got %v, want %v", pause, pauseTime, givenUp(), want)

@@ -48,7 +48,9 @@ func (g *group) abortBeforeRelease() {
 	g.enqueue(func(ctx context.Context) event {
 		ctx, cancel := context.WithTimeout(ctx, abortTime)
 		defer cancel()
-		n, _ := handover.Abort(ctx, g.vips, func(f handover.Flow) bool { return ctx.Err() == nil && slices.Contains(ports, f.Server.Port()) })
+		n, _ := g.host.abortConnections(ctx, g.vips, func(f handover.Flow) bool {
+			return ctx.Err() == nil && slices.Contains(ports, f.Server.Port())
+		})
 		if n > 0 {
 			g.log.Info("the clients whose connections were cut were told to reconnect", "told", n)
 		}
@@ -81,7 +83,7 @@ func (g *group) resetOwn(vips []netip.Addr, reachable func() bool) {
 
 // cut tickles the clients that are connected here now, and ends their sockets, so that the proxy lets go of their backends.
 func (c *clients) cut(ctx context.Context, vips []netip.Addr, ports []uint16, reachable func() bool) (told, of int, _ error) {
-	flows, err := handover.Connections(ctx, vips)
+	flows, err := c.host.listConnections(ctx, vips)
 	maps.DeleteFunc(flows, func(f handover.Flow, _ bool) bool { return !slices.Contains(ports, f.Server.Port()) })
 	if err != nil || len(flows) == 0 {
 		return 0, 0, err
@@ -89,7 +91,7 @@ func (c *clients) cut(ctx context.Context, vips []netip.Addr, ports []uint16, re
 	time.Sleep(announceTime)
 	done, err := c.tickle(ctx, slices.Collect(maps.Keys(flows)), func() bool { return !reachable() })
 	if done.Sent == len(flows) {
-		if _, err := handover.Abort(ctx, vips, func(f handover.Flow) bool { return flows[f] }); err != nil {
+		if _, err := c.host.abortConnections(ctx, vips, func(f handover.Flow) bool { return flows[f] }); err != nil {
 			c.log.Info("the proxy keeps the cut connections until it finds that their clients are gone; ending them needs CONFIG_INET_DIAG_DESTROY", "err", err)
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/hook"
-	"github.com/tandem-lb/tandem/internal/sys/iproute"
 )
 
 // A balancer without a default route gets the packets of distant clients, and cannot answer them. A site may have no such
@@ -33,7 +32,7 @@ func routesMayAppear(c *config.Config) bool {
 }
 
 // check asks the kernel once a second.
-func (r *returnRoutes) check(now time.Time, vips []netip.Addr) {
+func (r *returnRoutes) check(host *platform, now time.Time, vips []netip.Addr) {
 	if now.Sub(r.checkedAt) < readinessInterval {
 		return
 	}
@@ -43,7 +42,7 @@ func (r *returnRoutes) check(now time.Time, vips []netip.Addr) {
 		if (r.has|r.lacks)&family != 0 || r.mayAppear {
 			continue
 		}
-		if found, err := iproute.HasDefault(a); found {
+		if found, err := host.hasDefaultRoute(a); found {
 			r.has |= family
 		} else if err == nil {
 			r.lacks |= family

@@ -42,7 +42,7 @@ func subnetOf(ifi vip.Interface, a netip.Addr) netip.Prefix {
 
 // splitByInterface returns the VIPs that belong on a group's own interface, and the others by interface: those that lie only in
 // a subnet of another one.
-func splitByInterface(own vip.Interface, vips []netip.Addr, find func(netip.Addr, string) (vip.Interface, error)) (here []netip.Addr, secondaries []*secondaryInterface) {
+func splitByInterface(own vip.Interface, vips []netip.Addr, find interfaceFinder) (here []netip.Addr, secondaries []*secondaryInterface) {
 	for i, a := range vips {
 		ifi, err := find(a, "")
 		if i == 0 || err != nil || ifi.Index == own.Index || subnetOf(own, a).IsValid() {
@@ -55,9 +55,9 @@ func splitByInterface(own vip.Interface, vips []netip.Addr, find func(netip.Addr
 }
 
 // place does the same for some VIPs of a group, by the interfaces that they name if they do.
-func (c *groupConfig) place(own vip.Interface, vips []netip.Addr) (here []netip.Addr, secondaries []*secondaryInterface, _ error) {
+func (c *groupConfig) place(own vip.Interface, vips []netip.Addr, find interfaceFinder) (here []netip.Addr, secondaries []*secondaryInterface, _ error) {
 	if !c.fixedIfaces {
-		here, secondaries = splitByInterface(own, vips, vip.Find)
+		here, secondaries = splitByInterface(own, vips, find)
 		return here, secondaries, nil
 	}
 	for _, a := range vips {
@@ -65,7 +65,7 @@ func (c *groupConfig) place(own vip.Interface, vips []netip.Addr) (here []netip.
 			here = append(here, a)
 			continue
 		}
-		ifi, err := vip.Find(a, c.elsewhere[a])
+		ifi, err := find(a, c.elsewhere[a])
 		if err != nil {
 			return nil, nil, err
 		}

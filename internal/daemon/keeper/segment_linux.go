@@ -70,8 +70,6 @@ type segment struct {
 	senders      []vip.Station                   // reused by listen
 	hearing      election.Hearing                // as last reported to the machine
 	reported     bool                            // the machine has a first report
-
-	listHosts func(vip.Interface) (vip.Hosts, error) // reads the kernel's list
 }
 
 // peerHost is where one start of a peer runs. After a restart it may be another machine.

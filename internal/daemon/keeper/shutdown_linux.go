@@ -29,7 +29,7 @@ func (l *loop) beginShutdown() {
 		return
 	}
 	l.goBackground(func(ctx context.Context) {
-		if awaitHostShutdown(ctx, systemdIsStopping) {
+		if awaitHostShutdown(ctx, l.host.isShuttingDown) {
 			l.emit(hostShutsDown{})
 		}
 	})

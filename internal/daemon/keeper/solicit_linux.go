@@ -150,7 +150,7 @@ func (s *segment) refreshHosts(now time.Time) {
 
 func (s *segment) readHosts() vip.Hosts {
 	g := s.g
-	hosts, err := s.listHosts(g.iface.current())
+	hosts, err := g.host.listHosts(g.iface.current())
 	if err != nil {
 		g.log.Debug("listing the hosts of the segment", "err", err)
 		return hosts

@@ -33,7 +33,7 @@ func (k *Keeper) newSpeaker() *speaker {
 }
 
 // started sends a new process everything it needs.
-func (d *speaker) started(conn *ipc.Conn) {
+func (d *speaker) started(conn children.Conn) {
 	d.Conn = conn
 	d.Send(&d.start)
 	d.Send(&ipc.Routes{Routes: d.sent})

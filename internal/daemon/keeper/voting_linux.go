@@ -33,7 +33,7 @@ type voting struct {
 
 // groupFence keeps the fence of a group in force.
 type groupFence struct {
-	*fence.Fence
+	kernelFence
 	index     int       // of the interface on which it was installed
 	until     time.Time // of the last Hold
 	err       error     // why it is not in force
@@ -43,7 +43,7 @@ type groupFence struct {
 // fenceInstalled is an event: the end of an attempt to replace a fence.
 type fenceInstalled struct {
 	g     *group
-	fence *fence.Fence
+	fence kernelFence
 	index int
 	err   error
 }
@@ -51,7 +51,7 @@ type fenceInstalled struct {
 // fenceRemoved is an event: another program has removed a fence's table.
 type fenceRemoved struct {
 	g     *group
-	fence *fence.Fence
+	fence kernelFence
 }
 
 // majorityOf returns whose votes the machines need; nil: none.
@@ -68,33 +68,38 @@ func leaseFor(interval time.Duration) time.Duration {
 	return min(max(scaled, election.DefaultLease), quorum.MaxLease)
 }
 
-// openVoting fences all groups and joins the votes, if there are voters. Then it removes the fences of a killed keeper,
-// whatever the policy is now.
+// openVoting fences all groups and joins the votes, if there are voters.
 func (l *loop) openVoting(voters config.Voters, boot uint64) error {
-	var installed []*fence.Fence
-	if len(voters) > 0 {
-		if err := voters.Require(l.name); err != nil {
-			return err
-		}
-		l.voting = voting{
-			voters: voters, digest: quorum.Digest(voters.Names()), voter: quorum.NewVoter(l.name, boot, time.Now()),
-			fences: make(map[*group]*groupFence),
-		}
-		for _, g := range l.groups {
-			f, err := fence.Open(l.fenceConfig(g))
-			if err != nil {
-				return fmt.Errorf(`policy "safety" needs nftables of Linux 5.10 with the fib expression, and CAP_NET_ADMIN: %w`, err)
-			}
-			l.voting.fences[g], installed = &groupFence{Fence: f, index: g.index}, append(installed, f)
-		}
-		l.peers.StartVoting(l.votingHooks())
+	if len(voters) == 0 {
+		return nil
 	}
-	if len(l.groups) > 0 {
-		if err := fence.RemoveOthers(installed...); err != nil {
-			l.log.Debug("fences of an earlier run were not removed", "err", err)
-		}
+	if err := voters.Require(l.name); err != nil {
+		return err
 	}
+	l.voting = voting{
+		voters: voters, digest: quorum.Digest(voters.Names()), voter: quorum.NewVoter(l.name, boot, time.Now()),
+		fences: make(map[*group]*groupFence),
+	}
+	for _, g := range l.groups {
+		f, err := l.host.openFence(l.fenceConfig(g))
+		if err != nil {
+			return fmt.Errorf(`policy "safety" needs nftables of Linux 5.10 with the fib expression, and CAP_NET_ADMIN: %w`, err)
+		}
+		l.voting.fences[g] = &groupFence{kernelFence: f, index: g.index}
+	}
+	l.peers.StartVoting(l.votingHooks())
 	return nil
+}
+
+// removeLeftFences removes the fences of a killed keeper, whatever the policy is now. This one's must be in force.
+func (k *Keeper) removeLeftFences() {
+	var installed []*fence.Fence
+	for _, f := range k.loop.voting.fences {
+		installed = append(installed, f.kernelFence.(*fence.Fence))
+	}
+	if err := fence.RemoveOthers(installed...); err != nil {
+		k.log.Debug("fences of an earlier run were not removed", "err", err)
+	}
 }
 
 func (l *loop) votingHooks() peers.Voting {
@@ -188,7 +193,7 @@ func (l *loop) reconcileFences() {
 // checkFences looks, beside the loop, for fences that another program has removed.
 func (l *loop) checkFences() {
 	for g, f := range l.voting.fences {
-		current := f.Fence
+		current := f.kernelFence
 		l.goBackground(func(context.Context) {
 			if !current.Intact() {
 				l.emit(fenceRemoved{g, current})
@@ -199,7 +204,7 @@ func (l *loop) checkFences() {
 
 // fenceRemoved replaces the fence. That is no fault while its twin is in force; if it is not, hold finds out.
 func (l *loop) fenceRemoved(ev fenceRemoved) {
-	if f := l.voting.fences[ev.g]; f.Fence == ev.fence && !f.repairing {
+	if f := l.voting.fences[ev.g]; f.kernelFence == ev.fence && !f.repairing {
 		ev.g.log.Warn("another program has removed the table of the fence; it is installed again")
 		l.installFence(ev.g, 0)
 	}
@@ -226,7 +231,7 @@ func (l *loop) installFence(g *group, pause time.Duration) {
 		select {
 		case <-ctx.Done():
 		case <-time.After(pause):
-			done.fence, done.err = fence.Open(cfg)
+			done.fence, done.err = l.host.openFence(cfg)
 			l.emit(done)
 		}
 	})
@@ -239,8 +244,8 @@ func (l *loop) fenceInstalled(ev fenceInstalled) {
 		l.replaceFence(ev.g, ev.err, fenceRetry)
 		return
 	}
-	old := f.Fence
-	f.Fence, f.index, f.err, l.changed = ev.fence, ev.index, nil, true
+	old := f.kernelFence
+	f.kernelFence, f.index, f.err, l.changed = ev.fence, ev.index, nil, true
 	l.hold(ev.g, f.until)
 	l.checkFences() // the new one may have been removed already
 	l.goBackground(func(context.Context) {

@@ -61,7 +61,7 @@ func New(name string, who Identity, log *slog.Logger) *Child {
 type (
 	Started struct {
 		Child *Child
-		Conn  *ipc.Conn
+		Conn  Conn
 	}
 	Message struct {
 		Child   *Child

@@ -6,10 +6,16 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
+// Conn is what the keeper's loop uses of an [ipc.Conn].
+type Conn interface {
+	Send(m ipc.Message, files ...*os.File) error
+	Close() error
+}
+
 // Process is a child as seen by the keeper's loop, with its connection if there is one.
 type Process struct {
 	Child *Child
-	Conn  *ipc.Conn // nil while there is no connection
+	Conn  Conn // nil while there is no connection
 }
 
 // Send queues a message. If the child has not read hundreds of them, it hangs. Then its connection is closed, so that

@@ -2,32 +2,22 @@ package peers
 
 import (
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
-	"net"
 	"net/netip"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/admin/status"
-	"github.com/tandem-lb/tandem/internal/sys/rawudp"
-	"golang.org/x/sys/unix"
 )
 
-// advertSocket sends and receives adverts. It is one UDP socket for both address families. The runtime does not poll
-// it, since that would wake a thread for each datagram sent.
+// advertSocket receives adverts, and answers questions.
 type advertSocket struct {
-	file   *os.File
-	raw    syscall.RawConn // of file
-	only4  bool            // the socket is IPv4 only, because the host has no IPv6
+	Socket
 	node   string
 	trust  *trust
 	answer func(node string, nonce uint64) []byte // answers a question about this node's state; set before the loop starts
@@ -35,7 +25,6 @@ type advertSocket struct {
 	other       func(b []byte, from netip.AddrPort) bool              // takes the datagrams that are not for the election; may be nil
 	onAuthentic func(boot uint64, from netip.AddrPort, now time.Time) // is told of each authentic one before the reply; may be nil
 
-	in     receiver       // for receive
 	advert receivedAdvert // the last one that accept has returned
 
 	mu      sync.Mutex // protects what follows
@@ -74,89 +63,28 @@ type newSession struct {
 	from netip.AddrPort // source address of its last datagram; invalid if that was a relay
 }
 
-func listenAdverts(port uint16) (*net.UDPConn, error) {
-	conn, err := net.ListenUDP("udp", &net.UDPAddr{Port: int(port)})
-	if err != nil {
-		return nil, fmt.Errorf("adverts: %w; is another tandem lb at work on this host? advert_port changes the port", err)
-	}
-	return conn, nil
-}
-
-// Free returns an error if the port for adverts is taken.
-func Free(port uint16) error {
-	conn, err := listenAdverts(port)
-	if err != nil {
-		return err
-	}
-	return conn.Close()
-}
-
-func openAdverts(node string, port uint16, t *trust) (*advertSocket, error) {
-	conn, err := listenAdverts(port)
+func openAdverts(n Network, node string, port uint16, t *trust) (*advertSocket, error) {
+	socket, err := n.ListenAdverts(port)
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close()
-	s := &advertSocket{
-		only4: conn.LocalAddr().(*net.UDPAddr).IP.To4() != nil,
-		node:  node, trust: t, refused: make(map[string]uint64), otherKey: make(map[netip.Addr]time.Time),
-		in: newReceiver(),
-	}
-	if s.file, err = unpolled(conn); err != nil {
-		return nil, fmt.Errorf("adverts: %w", err)
-	}
-	if s.raw, err = s.file.SyscallConn(); err != nil {
-		s.file.Close()
-		return nil, fmt.Errorf("adverts: %w", err)
-	}
-	// If this fails, questions are answered from the address that the kernel chooses.
-	s.control(func(fd uintptr) { _ = rawudp.ReportDestinations(fd, s.only4) })
-	return s, nil
-}
-
-// control calls f with the socket's descriptor, unless it is closed. Unlike raw.Control, it leaves f on the stack.
-func (s *advertSocket) control(f func(fd uintptr)) {
-	if raw, err := s.file.SyscallConn(); err == nil {
-		raw.Control(f)
-	}
-}
-
-// unpolled returns a copy of the socket that the runtime does not poll. The caller must close conn.
-func unpolled(conn *net.UDPConn) (*os.File, error) {
-	raw, err := conn.SyscallConn()
-	if err != nil {
-		return nil, err
-	}
-	var (
-		fd     int
-		failed error
-	)
-	err = raw.Control(func(old uintptr) { fd, failed = unix.FcntlInt(old, unix.F_DUPFD_CLOEXEC, 0) })
-	if err = errors.Join(err, failed); err != nil {
-		return nil, err
-	}
-	if err := unix.SetNonblock(fd, false); err != nil { // NewFile makes the runtime poll non-blocking files
-		return nil, errors.Join(err, unix.Close(fd))
-	}
-	return os.NewFile(uintptr(fd), "adverts"), nil
+	return &advertSocket{
+		Socket: socket, node: node, trust: t, refused: make(map[string]uint64), otherKey: make(map[netip.Addr]time.Time),
+	}, nil
 }
 
 // receive passes all datagrams that have arrived to deliver, and does not wait. It answers questions and greetings
 // itself. Only one goroutine at a time may call it, and deliver must not keep its argument.
 func (s *advertSocket) receive(deliver func(news)) {
-	s.control(func(fd uintptr) {
-		for range 1024 { // more than fits into the kernel's default buffer
-			if !s.in.receive(fd) {
-				return
-			}
-			if s.in.errno != 0 {
-				continue // an ICMP error for an earlier datagram; the socket still works
-			}
-			if a := s.accept(s.in.buf[:s.in.n], s.in.from()); a != nil {
-				deliver(a)
-			}
+	for range 1024 { // more than fits into the kernel's default buffer
+		b, from, ok := s.Poll()
+		if !ok {
+			return
 		}
-	})
+		if a := s.accept(b, from); a != nil {
+			deliver(a)
+		}
+	}
 }
 
 // accept opens a datagram and returns its content, or nil. Datagrams that are not authentic are counted by reason.
@@ -170,7 +98,7 @@ func (s *advertSocket) accept(b []byte, from netip.AddrPort) news {
 		s.onAuthentic(election.BootOf(b), from, now)
 	}
 	if r.reply != nil {
-		s.write(r.reply, from)
+		s.Send(r.reply, from)
 	}
 	switch {
 	case err != nil:
@@ -251,75 +179,6 @@ func rootCause(err error) string {
 		}
 		err = inner
 	}
-}
-
-// receiver receives datagrams, one at a time.
-type receiver struct {
-	buf    []byte
-	n      int
-	errno  syscall.Errno
-	sender rawudp.Sender
-	at     rawudp.Destination
-
-	scope uint32 // interface of the last link-local sender
-	zone  string // name of that interface
-}
-
-func newReceiver() receiver { return receiver{buf: make([]byte, election.MaxDatagram+1)} }
-
-// receive reads one datagram from a socket. It returns false if there is none, and never waits.
-func (r *receiver) receive(fd uintptr) bool {
-	r.n, r.errno = rawudp.ReceiveAt(fd, r.buf, &r.sender, &r.at)
-	return r.errno != unix.EAGAIN
-}
-
-// from returns the source address of the datagram.
-func (r *receiver) from() netip.AddrPort {
-	from := r.sender.AddrPort()
-	id := r.sender.Scope()
-	if id == 0 || !from.Addr().IsLinkLocalUnicast() {
-		return from
-	}
-	if id != r.scope {
-		r.scope, r.zone = id, strconv.Itoa(int(id))
-		if ifi, err := net.InterfaceByIndex(int(id)); err == nil {
-			r.zone = ifi.Name
-		}
-	}
-	return netip.AddrPortFrom(from.Addr().WithZone(r.zone), from.Port())
-}
-
-func (s *advertSocket) write(b []byte, to netip.AddrPort) error {
-	err := os.ErrClosed
-	s.control(func(fd uintptr) { err = write(fd, s.only4, b, to) })
-	return err
-}
-
-// reply answers the datagram that was received last, from the address at which it arrived if that is possible. A question
-// to the VIP must be answered by the VIP: a stateful firewall at the asking node drops any other answer.
-func (s *advertSocket) reply(b []byte, to netip.AddrPort) {
-	errno := unix.EBADF
-	s.control(func(fd uintptr) { errno = rawudp.Reply(fd, b, s.in.sender, s.in.at) })
-	if errno != 0 {
-		s.write(b, to)
-	}
-}
-
-// write sends a datagram without waiting. If the kernel has no room, the datagram is lost. only4 says that the socket
-// is IPv4 only.
-func write(fd uintptr, only4 bool, b []byte, to netip.AddrPort) error {
-	scope := uint32(0)
-	if zone := to.Addr().Zone(); zone != "" {
-		ifi, err := net.InterfaceByName(zone)
-		if err != nil {
-			return err
-		}
-		scope = uint32(ifi.Index)
-	}
-	if errno := rawudp.Send(fd, only4, b, to, scope); errno != 0 {
-		return errno
-	}
-	return nil
 }
 
 // sender sends this node's adverts whenever kick is called. The loop does that at every interval, and sets their
@@ -416,7 +275,7 @@ func (s *sender) send(now time.Time) {
 
 func (s *sender) write(datagram []byte, to netip.AddrPort) {
 	// An error means that the peer is away. That shows soon enough: its adverts are missing.
-	if s.sock.write(datagram, to) == nil {
+	if s.sock.Send(datagram, to) == nil {
 		s.sent.Add(1)
 	}
 }

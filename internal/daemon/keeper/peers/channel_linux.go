@@ -18,13 +18,13 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/sys/connlimit"
-	"golang.org/x/sys/unix"
 )
 
 // The state channel is a TCP connection from each keeper to each other one, on the adverts' port. Both ends prove their
@@ -74,6 +74,7 @@ type ApplyPeer struct{ File *os.File }
 
 // Channel is this node's side of all state channels. Any goroutine may use it.
 type Channel struct {
+	network  Network
 	node     string
 	boot     uint64
 	port     uint16
@@ -98,23 +99,24 @@ type Channel struct {
 // timeouts limit the steps of a connection.
 type timeouts struct{ dial, hello, refusal time.Duration }
 
-func openChannel(node string, boot uint64, port uint16, keys [][]byte, vips []netip.Addr, loop Loop, log *slog.Logger) (*Channel, error) {
-	l, err := net.Listen("tcp", fmt.Sprintf(":%d", port))
+func openChannel(n Network, cfg Config, loop Loop, log *slog.Logger) (*Channel, error) {
+	l, err := n.ListenChannel(cfg.Port)
 	if err != nil {
 		return nil, fmt.Errorf("state channel: %w; advert_port changes the port", err)
 	}
 	c := &Channel{
-		node: node, boot: boot, port: port, loop: loop, log: log, strangerTLS: connlimit.Rate{PerSecond: strangerTLSPerSecond},
-		peers: make(map[netip.AddrPort]context.CancelFunc), up: make(map[netip.AddrPort]*peerConn), advertised: make(map[string]netip.Addr),
+		network: n, node: cfg.Node, boot: cfg.Boot, port: cfg.Port, loop: loop, log: log,
+		strangerTLS: connlimit.Rate{PerSecond: strangerTLSPerSecond},
+		peers:       make(map[netip.AddrPort]context.CancelFunc), up: make(map[netip.AddrPort]*peerConn), advertised: make(map[string]netip.Addr),
 		timeouts: timeouts{dial: channelDial, hello: channelHello, refusal: channelRefusal},
 	}
 	c.limiter = connlimit.New(connlimit.Config{
 		Name: "state channel", Conns: channelMax, Known: c.isPeer, Log: log,
 		// Keepers connect to each other's own addresses, so the VIPs need not offer this port to clients.
-		Refuse: func(conn net.Conn) bool { return slices.Contains(vips, connlimit.Addr(conn.LocalAddr())) },
+		Refuse: func(conn net.Conn) bool { return slices.Contains(cfg.VIPs, connlimit.Addr(conn.LocalAddr())) },
 	})
 	c.listener = c.limiter.Listener(l)
-	c.keys.Store(&keys)
+	c.keys.Store(&cfg.Keys)
 	return c, nil
 }
 
@@ -370,8 +372,7 @@ var errSelf = errors.New("the peer is this node itself")
 // connect stays connected to a peer. A nil error means that the peer proved its identity and that the connection has
 // ended since.
 func (c *Channel) connect(ctx context.Context, peer netip.AddrPort) (node string, boot uint64, err error) {
-	d := net.Dialer{Timeout: c.timeouts.dial, KeepAlive: 15 * time.Second, Control: endIfUnanswered}
-	conn, err := d.DialContext(ctx, "tcp", peer.String())
+	conn, err := c.network.DialChannel(ctx, peer, c.timeouts.dial)
 	if err != nil {
 		return "", 0, err
 	}
@@ -390,16 +391,6 @@ func (c *Channel) connect(ctx context.Context, peer netip.AddrPort) (node string
 	conn.SetDeadline(time.Time{})
 	c.writeLoop(conn, peer, met)
 	return met.node, met.boot, nil
-}
-
-// endIfUnanswered makes a connection end if the peer's kernel does not acknowledge what was sent. After a network
-// failure TCP would stay silent for about as long again, and a planned switch meanwhile would lose connections.
-func endIfUnanswered(_, _ string, conn syscall.RawConn) error {
-	var failed error
-	err := conn.Control(func(fd uintptr) {
-		failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(channelHello.Milliseconds()))
-	})
-	return errors.Join(err, failed)
 }
 
 func (c *Channel) setConnected(peer netip.AddrPort, l *peerConn) {
@@ -479,9 +470,8 @@ func (c *Channel) handshake(conn net.Conn) (handshakeResult, error) {
 // refuses says whether a peer's kernel refuses new connections. A dying process closes its sockets one after the other,
 // so an attempt may still succeed although no answer will come.
 func (c *Channel) refuses(ctx context.Context, peer netip.AddrPort) bool {
-	d := net.Dialer{Timeout: c.timeouts.refusal}
 	for range channelTries {
-		conn, err := d.DialContext(ctx, "tcp", peer.String())
+		conn, err := c.network.DialChannel(ctx, peer, c.timeouts.refusal)
 		if errors.Is(err, unix.ECONNREFUSED) {
 			return true
 		}

@@ -20,7 +20,8 @@ import (
 // connections close.
 func runChannel(t *testing.T, node string, boot uint64, keys [][]byte) (c *Channel, addr netip.AddrPort, stop func()) {
 	t.Helper()
-	c, err := openChannel(node, boot, testenv.FreePort(t), keys, []netip.Addr{channelVIP}, deaf(), slog.New(slog.DiscardHandler))
+	cfg := Config{Node: node, Boot: boot, Port: testenv.FreePort(t), Keys: keys, VIPs: []netip.Addr{channelVIP}}
+	c, err := openChannel(Kernel{}, cfg, deaf(), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

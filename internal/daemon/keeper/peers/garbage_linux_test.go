@@ -17,11 +17,11 @@ func TestAnAdvertIsSentWithoutGarbage(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer peer.Close()
-	sock, err := openAdverts("lb1", 0, trustOf(t, "lb1"))
+	sock, err := openAdverts(Kernel{}, "lb1", 0, trustOf(t, "lb1"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer sock.file.Close()
+	defer sock.Close()
 	s := newSender(sock, time.Second, func(time.Time) bool { return true }, slog.New(slog.DiscardHandler))
 	s.to.Store(&[]target{{peer.LocalAddr().(*net.UDPAddr).AddrPort(), "lb2"}})
 	s.advert.Store(&election.Advert{

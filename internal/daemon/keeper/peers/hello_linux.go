@@ -1,12 +1,8 @@
 package peers
 
 import (
-	"errors"
-	"net"
 	"net/netip"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
@@ -29,47 +25,6 @@ var helloGroup = netip.AddrFrom4([4]byte{239, 255, 79, 47})
 // larger than the link, so that the kernel sends from an address that gossip can use, too. Hop limit 1 keeps it on the
 // segment.
 var helloGroup6 = netip.MustParseAddr("ff14::7947")
-
-// joinHello6 is joinHello for helloGroup6.
-func (s *advertSocket) joinHello6(ifi *net.Interface) error {
-	return s.option(func(fd int) error {
-		return errors.Join(
-			unix.SetsockoptIPv6Mreq(fd, unix.IPPROTO_IPV6, unix.IPV6_JOIN_GROUP, &unix.IPv6Mreq{Multiaddr: helloGroup6.As16(), Interface: uint32(ifi.Index)}),
-			unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_MULTICAST_IF, ifi.Index),
-			unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_MULTICAST_LOOP, 0),
-			unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_MULTICAST_HOPS, 1))
-	})
-}
-
-// joinHello makes the socket receive from helloGroup on an interface, and send to it there.
-func (s *advertSocket) joinHello(ifi *net.Interface) error {
-	there := &unix.IPMreqn{Multiaddr: helloGroup.As4(), Ifindex: int32(ifi.Index)}
-	return s.option(func(fd int) error {
-		// This node need not hear itself. For a dual-stack socket, Linux applies IPv6's option to IPv4 as well. A host
-		// without IPv6 does not have that option.
-		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_MULTICAST_LOOP, 0)
-		return errors.Join(
-			unix.SetsockoptIPMreqn(fd, unix.IPPROTO_IP, unix.IP_ADD_MEMBERSHIP, there),
-			unix.SetsockoptIPMreqn(fd, unix.IPPROTO_IP, unix.IP_MULTICAST_IF, &unix.IPMreqn{Ifindex: there.Ifindex}),
-			unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MULTICAST_LOOP, 0),
-			unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, 1))
-	})
-}
-
-// leaveHello undoes joinHello and joinHello6 for an interface that is gone. A socket can be in only 20 groups.
-func (s *advertSocket) leaveHello(index int) {
-	_ = s.option(func(fd int) error {
-		_ = unix.SetsockoptIPv6Mreq(fd, unix.IPPROTO_IPV6, unix.IPV6_LEAVE_GROUP, &unix.IPv6Mreq{Multiaddr: helloGroup6.As16(), Interface: uint32(index)})
-		return unix.SetsockoptIPMreqn(fd, unix.IPPROTO_IP, unix.IP_DROP_MEMBERSHIP, &unix.IPMreqn{Multiaddr: helloGroup.As4(), Ifindex: int32(index)})
-	})
-}
-
-// option sets options of the socket.
-func (s *advertSocket) option(set func(fd int) error) error {
-	var failed error
-	err := s.raw.Control(func(fd uintptr) { failed = set(int(fd)) })
-	return errors.Join(err, failed)
-}
 
 // contact is the node last heard from an address, and the time.
 type contact struct {

@@ -8,17 +8,13 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
-	"github.com/tandem-lb/tandem/internal/sys/alarm"
 	"github.com/tandem-lb/tandem/internal/sys/connlimit"
 )
 
@@ -94,7 +90,7 @@ type Peers struct {
 }
 
 // Open opens the sockets. Run or Close must follow.
-func Open(cfg Config, loop Loop, log *slog.Logger) (_ *Peers, err error) {
+func Open(n Network, cfg Config, loop Loop, log *slog.Logger) (_ *Peers, err error) {
 	p := &Peers{
 		addr: cfg.Addr, vips: cfg.VIPs, seeds: seedAdverts(cfg.Join, cfg.Port, cfg.Addr),
 		join: cfg.Join, groupVIPs: cfg.Groups, roster: roster{}, introductions: connlimit.Rate{PerSecond: introductionsPerSecond},
@@ -103,11 +99,11 @@ func Open(cfg Config, loop Loop, log *slog.Logger) (_ *Peers, err error) {
 	if p.trust, err = newTrust(cfg.Node, cfg.Boot, cfg.Keys); err != nil {
 		return nil, err
 	}
-	if p.socket, err = openAdverts(cfg.Node, cfg.Port, p.trust); err != nil {
+	if p.socket, err = openAdverts(n, cfg.Node, cfg.Port, p.trust); err != nil {
 		return nil, err
 	}
-	if p.Channel, err = openChannel(cfg.Node, cfg.Boot, cfg.Port, cfg.Keys, cfg.VIPs, loop, log); err != nil {
-		return nil, errors.Join(err, p.socket.file.Close())
+	if p.Channel, err = openChannel(n, cfg, loop, log); err != nil {
+		return nil, errors.Join(err, p.socket.Close())
 	}
 	p.sender = newSender(p.socket, cfg.Interval, cfg.Serving, log)
 	p.socket.answer, p.socket.other, p.socket.onAuthentic = p.sender.answer, p.screen, p.trackSender
@@ -117,11 +113,8 @@ func Open(cfg Config, loop Loop, log *slog.Logger) (_ *Peers, err error) {
 // Close closes the sockets.
 func (p *Peers) Close() error {
 	p.listener.Close() // run has already closed it, if it was called
-	return p.socket.file.Close()
+	return p.socket.Close()
 }
-
-// Watch makes an alarm go off when a datagram arrives.
-func (p *Peers) Watch(a *alarm.Alarm) error { return a.Watch(p.socket.raw, unix.EPOLLIN) }
 
 // Run sends the first adverts, and accepts state channels until ctx ends.
 func (p *Peers) Run(ctx context.Context) error {
@@ -214,18 +207,14 @@ func (p *Peers) GreetSegment(now time.Time) {
 
 // JoinSegment looks for peers on an interface, on which this node has the address own.
 func (p *Peers) JoinSegment(ifname string, own netip.Addr) error {
-	group, join := helloGroup, p.socket.joinHello
+	group := helloGroup
 	if own.Is6() {
 		if !p.Secured() || own.IsLinkLocalUnicast() {
 			return nil
 		}
-		group, join = helloGroup6, p.socket.joinHello6
+		group = helloGroup6
 	}
-	ifi, err := net.InterfaceByName(ifname)
-	if err == nil {
-		err = join(ifi)
-	}
-	if err != nil {
+	if err := p.socket.Join(ifname, group); err != nil {
 		return fmt.Errorf("adverts: join %s on %s: %w", group, ifname, err)
 	}
 	p.segment = group
@@ -233,7 +222,7 @@ func (p *Peers) JoinSegment(ifname string, own netip.Addr) error {
 }
 
 // LeaveSegment undoes JoinSegment for an interface that is gone.
-func (p *Peers) LeaveSegment(index int) { p.socket.leaveHello(index) }
+func (p *Peers) LeaveSegment(index int) { p.socket.Leave(index) }
 
 // learn records the address of a node that sent a new advert or completed an exchange.
 func (p *Peers) learn(from netip.Addr, node string, now time.Time) {

@@ -4,14 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"net"
 	"net/netip"
 	"slices"
-	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/election"
 )
@@ -36,43 +31,12 @@ func (qa *queryAnswer) For(group string) (election.Event, bool) { return qa.a.An
 // Boot identifies the sender's run.
 func (qa *queryAnswer) Boot() uint64 { return qa.a.Boot }
 
-// OpenWire opens the socket for questions on a VIP's segment.
-func OpenWire(ifname string) (*net.UDPConn, error) {
-	lc := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
-		var bound error
-		err := c.Control(func(fd uintptr) { bound = unix.BindToDevice(int(fd), ifname) })
-		return errors.Join(err, bound)
-	}}
-	conn, err := lc.ListenPacket(context.Background(), "udp", ":0")
-	if err != nil {
-		return nil, fmt.Errorf("queries on %s: %w", ifname, err)
-	}
-	return conn.(*net.UDPConn), nil
-}
-
 // ServeWire passes on the answers from a VIP's segment until ctx ends.
-func (p *Peers) ServeWire(ctx context.Context, wire *net.UDPConn) error {
-	stop := context.AfterFunc(ctx, func() { wire.SetReadDeadline(time.Unix(1, 0)) })
-	defer stop()
-	raw, err := wire.SyscallConn()
-	if err != nil {
-		return fmt.Errorf("queries: %w", err)
-	}
-	in := newReceiver()
-	for {
-		err := raw.Read(in.receive)
-		switch {
-		case ctx.Err() != nil:
-			return nil
-		case err != nil:
-			return fmt.Errorf("queries: %w", err)
-		case in.errno != 0:
-			continue // an ICMP error: the port is closed there
-		}
-		from := in.from()
-		r, err := p.trust.open(in.buf[:in.n], from.Addr(), time.Now())
+func (p *Peers) ServeWire(ctx context.Context, wire Wire) error {
+	return wire.Serve(ctx, func(b []byte, from netip.AddrPort) {
+		r, err := p.trust.open(b, from.Addr(), time.Now())
 		if r.reply != nil {
-			wire.WriteToUDPAddrPort(r.reply, from)
+			wire.Send(r.reply, from)
 		}
 		switch {
 		case err != nil:
@@ -82,12 +46,12 @@ func (p *Peers) ServeWire(ctx context.Context, wire *net.UDPConn) error {
 		case r.advert.Node != "":
 			p.loop.Emit(Arrival{&queryAnswer{r.advert, election.PathWire}})
 		}
-	}
+	})
 }
 
 // Query sends one question by each requested path. A failed send is like a missing answer: the machine does not depend
 // on a single path. wire is the socket on the VIP's segment, and onSegment the address to ask there, if it is valid.
-func (p *Peers) Query(q election.Query, wire *net.UDPConn, onSegment netip.Addr) error {
+func (p *Peers) Query(q election.Query, wire Wire, onSegment netip.Addr) error {
 	p.asked.add(q.Nonce, time.Now())
 	question := election.Question{Node: p.node, Boot: p.boot, Nonce: q.Nonce, Target: q.Node, Complaint: q.Complaint}
 	asked := []target{{netip.AddrPortFrom(q.Addr, p.port), q.Node}}
@@ -104,16 +68,14 @@ func (p *Peers) Query(q election.Query, wire *net.UDPConn, onSegment netip.Addr)
 			datagram = p.trust.handshakes.Load().greet
 		}
 		if q.Via&election.PathDirect != 0 {
-			p.socket.write(datagram, to.addr)
+			p.socket.Send(datagram, to.addr)
 		}
 		if q.Via&election.PathRelay != 0 {
 			p.loop.Relay(to.addr, datagram)
 		}
 		// On the segment there is one receiver, whatever the target.
 		if q.Via&election.PathWire != 0 && onSegment.IsValid() && !bytes.Equal(datagram, last) {
-			if raw, err := wire.SyscallConn(); err == nil {
-				raw.Control(func(fd uintptr) { write(fd, p.socket.only4, datagram, netip.AddrPortFrom(onSegment, p.port)) })
-			}
+			wire.Send(datagram, netip.AddrPortFrom(onSegment, p.port))
 		}
 		last = datagram
 	}
@@ -157,7 +119,7 @@ func (s *advertSocket) answerQuestion(q election.Question, from netip.AddrPort) 
 		return
 	}
 	if datagram := s.answer(q.Node, q.Nonce); datagram != nil {
-		s.reply(datagram, from)
+		s.Reply(datagram, from)
 	}
 }
 

@@ -15,14 +15,14 @@ import (
 // A stateful firewall, such as ufw, lets an answer pass only if it comes from the address that was asked. So does a
 // connected socket. 127.0.0.42 stands for the VIP: by itself the kernel would answer from 127.0.0.1.
 func TestAQuestionIsAnsweredByTheAddressThatWasAsked(t *testing.T) {
-	s, err := openAdverts("active", 0, trustOf(t, "active"))
+	s, err := openAdverts(Kernel{}, "active", 0, trustOf(t, "active"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer s.file.Close()
+	defer s.Close()
 	s.answer = func(string, uint64) []byte { return []byte("alive") }
 	var port int
-	s.raw.Control(func(fd uintptr) {
+	s.Socket.(*udpSocket).control(func(fd uintptr) {
 		switch bound, _ := unix.Getsockname(int(fd)); bound := bound.(type) {
 		case *unix.SockaddrInet4:
 			port = bound.Port

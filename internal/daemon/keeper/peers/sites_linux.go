@@ -52,7 +52,7 @@ func (p *Peers) introduce(to netip.AddrPort, asks bool, now time.Time) {
 			in.vips = append(in.vips, groupVIP{hashText(group), hashText(vip.String())})
 		}
 	}
-	p.socket.write(in.seal(p.firstKey()), to) // if it is lost, the other side asks again
+	p.socket.Send(in.seal(p.firstKey()), to) // if it is lost, the other side asks again
 }
 
 func (p *Peers) handleIntroduction(b []byte, from netip.AddrPort, now time.Time) {

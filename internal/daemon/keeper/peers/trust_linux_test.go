@@ -272,11 +272,11 @@ func TestHostsWithAnotherKeyAreNamedForAWhile(t *testing.T) {
 		{"a key only there", nil, [][]byte{other}, true},
 		{"a rotation", [][]byte{balancerKey, other}, [][]byte{other}, false},
 	} {
-		s, err := openAdverts("a", 0, trustOf(t, "a", tc.here...))
+		s, err := openAdverts(Kernel{}, "a", 0, trustOf(t, "a", tc.here...))
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer s.file.Close()
+		defer s.Close()
 		greet := trustOf(t, "b", tc.there...).handshakes.Load().greet
 		if tc.there == nil {
 			greet, _ = election.AppendAdvert(nil, advert("b"))

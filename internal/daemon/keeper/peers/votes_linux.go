@@ -39,7 +39,7 @@ func (p *Peers) voterKeys() map[string][][]byte {
 
 // Canvass sends a request to another voter. If that fails, the voter's silence shows it.
 func (p *Peers) Canvass(r quorum.Request) {
-	p.socket.write(r.Seal(p.voterKeys()[r.Voter][0]), p.votes.Voters[r.Voter])
+	p.socket.Send(r.Seal(p.voterKeys()[r.Voter][0]), p.votes.Voters[r.Voter])
 }
 
 // takeVote handles a request or a vote, and returns false for any other datagram.
@@ -49,7 +49,7 @@ func (p *Peers) takeVote(b []byte, from netip.AddrPort) bool {
 		if request, key, err := quorum.OpenRequest(b, p.voterKeys()[p.node]); err != nil {
 			p.socket.refuse(err)
 		} else if vote, ok := p.votes.Answer(request); ok {
-			p.socket.reply(vote.Seal(key), from)
+			p.socket.Reply(vote.Seal(key), from)
 		}
 	case quorum.IsVote(b):
 		if vote, err := quorum.OpenVote(b, p.voterKeys()); err != nil {

@@ -29,7 +29,7 @@ func (c *Control) Renew() {
 	c.process.Disconnect()
 }
 
-func (c *Control) started(conn *ipc.Conn) {
+func (c *Control) started(conn children.Conn) {
 	c.process.Conn = conn
 	c.process.Send(c.start, c.files...)
 }

@@ -81,7 +81,7 @@ func firstOf(c *config.Config, user string) string {
 	return "user " + user
 }
 
-func (d *runner) started(conn *ipc.Conn) {
+func (d *runner) started(conn children.Conn) {
 	d.Conn = conn
 	start := d.start // a copy, since messages are encoded later
 	d.Send(&start)
