@@ -1,17 +1,16 @@
 package election
 
 import (
-	"encoding/json"
 	"flag"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/mutate"
 )
 
 var runMutants = flag.Bool("mutants", false, "let TestMutants run this package's tests against each mutant; some minutes")
@@ -240,18 +239,12 @@ func TestMutants(t *testing.T) {
 	}
 	for _, m := range mutants {
 		t.Run(m.rule, func(t *testing.T) {
-			source, err := os.ReadFile(m.file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if n := strings.Count(string(source), m.old); n != 1 {
-				t.Fatalf("%q stands in %s %d times, want once: adapt the list", m.old, m.file, n)
-			}
+			source := mutate.Source(t, m.file, m.old, m.new)
 			if !*runMutants {
 				return
 			}
 			t.Parallel()
-			failure := firstFailure(t, m.file, strings.Replace(string(source), m.old, m.new, 1))
+			failure := firstFailure(t, m.file, source)
 			if failure == "" {
 				t.Fatal("no test catches it")
 			}
@@ -260,48 +253,15 @@ func TestMutants(t *testing.T) {
 	}
 }
 
-var failureLine = regexp.MustCompile(`(?m)^(?:--- FAIL|panic): (.+)`)
-
-// firstFailure runs the tests of a file's package with source in place of that file. It returns the test that has
-// failed or the text of a panic, and "" if all tests pass.
+// firstFailure runs the quick tests first, since they catch most mutants.
 func firstFailure(t *testing.T, file, source string) string {
-	dir := t.TempDir()
-	changed, overlay := filepath.Join(dir, filepath.Base(file)), filepath.Join(dir, "overlay.json")
-	here, err := filepath.Abs(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	replace, err := json.Marshal(map[string]map[string]string{"Replace": {here: changed}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, content := range map[string][]byte{changed: []byte(source), overlay: replace} {
-		if err := os.WriteFile(name, content, 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	program := filepath.Join(dir, "test")
-	if out, err := exec.Command("go", "test", "-c", "-o", program, "-vet=off", "-overlay", overlay, "./"+filepath.Dir(file)).CombinedOutput(); err != nil {
-		t.Fatalf("it does not build: %v\n%s", err, out)
-	}
-	// Quick tests come first, since they catch most mutants. A timeout proves nothing: the machine may be busy.
 	const slow, slowest = "TestOneFault|TestOutages|TestHandoverInterruptedAtEachStep", "TestSimulation"
-	for _, which := range [][]string{
-		{"-test.skip", "TestMutants|TestThePackageIsPure|" + slow + "|" + slowest},
-		{"-test.run", slow},
-		{"-test.run", slowest},
-	} {
-		out, err := exec.Command(program, append(which, "-test.short", "-test.failfast", "-test.timeout", "3m", "-schedules", "1000")...).CombinedOutput()
-		if err == nil {
-			continue
-		}
-		failure := failureLine.FindSubmatch(out)
-		if failure == nil || strings.HasPrefix(string(failure[1]), "test timed out") {
-			t.Fatalf("it does not run to its end: %v\n%s", err, out)
-		}
-		return string(failure[1])
-	}
-	return ""
+	const schedules = "-schedules=1000"
+	return mutate.FirstFailure(t, file, source,
+		[]string{schedules, "-test.skip", "TestMutants|TestThePackageIsPure|" + slow + "|" + slowest},
+		[]string{schedules, "-test.run", slow},
+		[]string{schedules, "-test.run", slowest},
+	)
 }
 
 // The package decides and never acts. Only so can the same Machine run in a keeper and in ten thousand simulated

@@ -170,6 +170,7 @@ var parts = []part{
 	{"internal/test/ipctest", imports("daemon/ipc config/settings test/testenv"), "plays a process of a balancer"},
 	{"internal/test/kit", imports("lab vip test/testenv"), "a site, its faults and its clients, alike for Tandem and its peers"},
 	{"internal/test/labtest", imports("lab test/testenv"), "ends a test that cannot have a lab"},
+	{"internal/test/mutate", nil, "runs tests against a changed source"},
 	{"internal/test/reachtest", imports("admin/status daemon/keeper/reach"), "hosts whose firewall is a function"},
 	{"internal/test/statustest", imports("admin/status"), "example reports"},
 	{"internal/test/pinned", nil, "compares with what a release has promised"},
@@ -247,7 +248,7 @@ func allowed(f *file, from *part, dir string) bool {
 	if to == from || slices.Contains(forAll, to.name) && from.name != "election" || slices.Contains(from.may, to.name) {
 		return true
 	}
-	forTests := []string{"internal/test/testenv", "internal/test/labtest", "internal/test/doctest", "internal/test/acmetest", "internal/test/configtest", "internal/test/certtest", "internal/test/ipctest", "internal/test/pinned", "internal/test/reachtest", "internal/test/statustest", "vip/viptest"}
+	forTests := []string{"internal/test/testenv", "internal/test/labtest", "internal/test/doctest", "internal/test/acmetest", "internal/test/configtest", "internal/test/certtest", "internal/test/ipctest", "internal/test/mutate", "internal/test/pinned", "internal/test/reachtest", "internal/test/statustest", "vip/viptest"}
 	return f.test && slices.Contains(forTests, to.name) || f.external() && to.name == "internal/lab"
 }
 

@@ -1,7 +1,6 @@
 package predictions
 
 import (
-	"encoding/json"
 	"errors"
 	"flag"
 	"os"
@@ -9,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/mutate"
 )
 
 var (
@@ -33,21 +34,11 @@ func TestMutants(t *testing.T) {
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
 			file := "../../admin/diagnose/" + m.file
-			source, err := os.ReadFile(file)
-			if n := strings.Count(string(source), m.old); err != nil || n != 1 {
-				t.Fatalf("%q stands in %s %d times, want once: adapt the list (%v)", m.old, m.file, n, err)
-			}
+			source := mutate.Source(t, file, m.old, m.new)
 			if !*runMutants || *inLab && m.sequence == "" {
 				return
 			}
-			dir := t.TempDir()
-			changed, overlay := filepath.Join(dir, m.file), filepath.Join(dir, "overlay.json")
-			replace, _ := json.Marshal(map[string]map[string]string{"Replace": {file: changed}})
-			for name, content := range map[string]string{changed: strings.Replace(string(source), m.old, m.new, 1), overlay: string(replace)} {
-				if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
-					t.Fatal(err)
-				}
-			}
+			dir, overlay := t.TempDir(), mutate.Overlay(t, file, source)
 			test := exec.Command("go", "test", "-vet=off", "-overlay", overlay, "-run", "TestEveryClaim", ".")
 			if *inLab {
 				t.Parallel()
