@@ -311,9 +311,13 @@ func (p *Planner) slotsOfBackup() slots.Table {
 // slotsOfActive shares the clients among those that can carry them, and notes what the others are told of it.
 func (p *Planner) slotsOfActive(own slots.Carrier, others []slots.Carrier) slots.Table {
 	s := &p.spread
-	able := func(c slots.Carrier) bool { return c.Not == "" }
-	if s.why = cmp.Or(s.alone, own.Not); s.why == "" && !slices.ContainsFunc(others, able) {
+	if s.why = cmp.Or(s.alone, own.Not); s.why == "" && !slices.ContainsFunc(others, canCarry) {
 		s.why = others[0].Not
+	}
+	if p.table.several() && p.givesWay() && slices.ContainsFunc(others, canCarry) {
+		// No slot may move now: the successor finds by them the connections that are too young to be pinned.
+		s.shares = s.sent.Shares
+		return p.keptSlots(others)
 	}
 	if s.why != "" {
 		s.shares = formatShares([]slots.Member{{Name: own.Name, Weight: 1}})
@@ -323,9 +327,19 @@ func (p *Planner) slotsOfActive(own slots.Carrier, others []slots.Carrier) slots
 	if !p.table.several() || p.now.Sub(s.changed) >= pinTime {
 		return s.slotsOf(s.shares)
 	}
-	kept := s.slots
+	return p.keptSlots(others)
+}
+
+func canCarry(c slots.Carrier) bool { return c.Not == "" }
+
+// givesWay reports whether this node wants the others to have all clients.
+func (p *Planner) givesWay() bool { return p.in.Stopping || p.in.Excluded != "" }
+
+// keptSlots returns the present slots, without the members that cannot carry connections.
+func (p *Planner) keptSlots(others []slots.Carrier) slots.Table {
+	kept := p.spread.slots
 	for _, node := range p.table.names() {
-		if !slices.ContainsFunc(others, func(c slots.Carrier) bool { return c.Name == node && able(c) }) {
+		if !slices.ContainsFunc(others, func(c slots.Carrier) bool { return c.Name == node && canCarry(c) }) {
 			kept = kept.Without(node)
 		}
 	}
@@ -372,7 +386,7 @@ func (p *Planner) mayKeepConnections() bool {
 
 // leaves reports whether this node, which is not active, should end the connections that it carries.
 func (p *Planner) leaves() bool {
-	return p.table.shared() && !p.active() && (p.in.Stopping || p.in.Excluded != "" || !p.spreads())
+	return p.table.shared() && !p.active() && (p.givesWay() || !p.spreads())
 }
 
 func percent(n int) int { return (100*n + slots.Slots/2) / slots.Slots }

@@ -39,6 +39,7 @@ type stepKind struct {
 var stepKinds = map[string]stepKind{
 	"handover": {do: (*world).handOver},
 	"reload":   {do: func(w *world, _ *node) func() { w.reload(); return nil }},
+	"burst":    {do: (*world).burst},
 	"apply":    {do: (*world).applyWithRestarts},
 	"drain":    {do: func(w *world, _ *node) func() { w.drainBackend(); return nil }},
 
@@ -119,6 +120,14 @@ func (w *world) take(s step) {
 		}
 	}
 	w.run(s.pause)
+}
+
+// burst opens many connections at once.
+func (w *world) burst(*node) (undo func()) {
+	for range maxBusy {
+		w.connect()
+	}
+	return nil
 }
 
 // who returns the balancer that a step names.
