@@ -1,9 +1,10 @@
 // Package keeper is the parent process of a balancer, and the only one with special rights. It runs the election, holds
 // the VIPs, and keeps the other processes alive.
 //
-// It connects packages and decides little: package election chooses the active balancer, and package vip carries that
-// out. From the network, the keeper parses only messages of other keepers, and ARP and NDP frames. Processes without
-// rights read everything that clients, apps or operators send.
+// Package election chooses the active balancer, and package vip carries that out. The keeper supplies the evidence, and has
+// a few rules of its own: docs/about/architecture.md lists each cause of a move. From the network, the keeper parses only
+// messages of other keepers, and ARP and NDP frames. Processes without rights read everything that clients, apps or
+// operators send.
 //
 // # Where to look
 //
@@ -41,7 +42,8 @@
 //	conntrackSync       copies translated connections between the balancers
 //	clients             tells the clients of a lost balancer to reconnect
 //
-// What these parts need to know about this balancer as a whole is in node.
+// What these parts need to know about this balancer as a whole is in node. They reach the host through platform,
+// which tests replace in order to run the loop in fake time.
 //
 // # Goroutines
 //
