@@ -193,7 +193,7 @@ func (m *kernelMuter) replace(f *muteFamily) error {
 			ErrNotOurs, m.table, old.Owner)
 	}
 	err = m.fill(f, old != nil)
-	if errors.Is(err, nft.ErrOwned) && !f.noRewrite {
+	if errors.Is(err, nft.ErrForbidden) && !f.noRewrite {
 		f.noRewrite = true
 		if err = m.fill(f, old != nil); err != nil {
 			f.noRewrite = false // the error had another cause

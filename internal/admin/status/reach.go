@@ -131,7 +131,7 @@ func (r Reach) Summary() string {
 		closed = append(closed, "…")
 	}
 	add(r.Open > 0 && r.AtOwnAddress == 0, "%d open", r.Open)
-	add(r.AtOwnAddress > 0, "%d open (%d tried at its own address, since its firewall drops packets for a VIP that it does not have)", r.Open, r.AtOwnAddress)
+	add(r.AtOwnAddress > 0, "%d open (%d tried at its own address, since its host drops probes for a VIP that it does not have)", r.Open, r.AtOwnAddress)
 	add(r.Blocked > 0, "%d blocked (it %s)", r.Blocked, r.Dropping())
 	add(r.Blocked == 0 && r.Suspect > 0, "%d being tried again (it %s)", r.Suspect, r.Dropping())
 	add(r.Closed > 0, "%d closed to the probes on each balancer (%s)", r.Closed, strings.Join(closed, ", "))

@@ -24,6 +24,9 @@ var (
 	ErrUnsupported = errors.New("not supported by this kernel's nftables")
 	// ErrOwned says that the table belongs to another process.
 	ErrOwned = errors.New("the table belongs to another process")
+	// ErrForbidden says that the kernel refuses a batch although this process may change its tables. Linux 6.18.44, for one,
+	// lets no rule in a user namespace rewrite a packet.
+	ErrForbidden = errors.New("the kernel forbids such a rule here, as it may in an unprivileged container")
 	// ErrNotFound says that there is no such table, or that a set lacks a key.
 	ErrNotFound = errors.New("no such table")
 )
@@ -132,9 +135,27 @@ func (c *Conn) transact(commands []command, commit bool) error {
 	}
 	if _, err := c.nl.Receive(); err != nil {
 		c.discard()
-		return fmt.Errorf("nft: commit: %w", explain(err))
+		return fmt.Errorf("nft: commit: %w", c.explainRefusal(commands, err))
 	}
 	return nil
+}
+
+// explainRefusal is explain for a transaction, where EPERM has three causes. The list of tables tells them apart.
+func (c *Conn) explainRefusal(commands []command, err error) error {
+	if !errors.Is(err, unix.EPERM) {
+		return explain(err)
+	}
+	tables, unlisted := c.kernelsTables()
+	if unlisted != nil {
+		return explain(err)
+	}
+	for _, t := range tables {
+		changed := slices.ContainsFunc(commands, func(cmd command) bool { return cmd.table == t.id() })
+		if changed && t.Owner != 0 && !c.Owns(t) {
+			return fmt.Errorf("%w: %w", ErrOwned, err)
+		}
+	}
+	return fmt.Errorf("%w: %w", ErrForbidden, err)
 }
 
 // discard drops the remaining answers to a batch that has failed, so that they are not taken for answers to the next
@@ -178,7 +199,7 @@ func explain(err error) error {
 	case errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.EAFNOSUPPORT), errors.Is(err, unix.EPROTONOSUPPORT):
 		return fmt.Errorf("%w: %w", ErrUnsupported, err)
 	case errors.Is(err, unix.EPERM):
-		return fmt.Errorf("%w (or CAP_NET_ADMIN is missing): %w", ErrOwned, err)
+		return fmt.Errorf("this needs CAP_NET_ADMIN: %w", err)
 	case errors.Is(err, unix.ENOENT):
 		return fmt.Errorf("%w: %w", ErrNotFound, err)
 	}

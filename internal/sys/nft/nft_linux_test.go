@@ -157,6 +157,9 @@ func TestAnOwnedTableGoesWithItsOwner(t *testing.T) {
 		if err := other.Remove(nft.Netdev, "tandem_test"); !errors.Is(err, nft.ErrOwned) {
 			t.Errorf("another process removes an owned table: %v, want ErrOwned", err)
 		}
+		if err := other.Commit(dropDiscard(nft.Owned)); !errors.Is(err, nft.ErrOwned) {
+			t.Errorf("another process changes an owned table: %v, want ErrOwned", err)
+		}
 		if passes(t) {
 			t.Error("the rule does not drop")
 		}

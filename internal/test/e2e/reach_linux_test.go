@@ -163,6 +163,22 @@ func wantTablesCanBeSaved(s *site, lb string) {
 	}
 }
 
+// An ordinary user's lab is a user namespace, as an unprivileged container is.
+func TestProbesWorkInAnUnprivilegedContainer(t *testing.T) {
+	tagged(t, rights)
+	s := newSite(t)
+	active := s.startProbed(probedConf("", "") + "[[vip]]\naddress = \"fd42::42\"\n")
+	for _, forwarding := range []string{"0", "1"} {
+		for _, lb := range balancers {
+			s.netSysctl(lb, "ipv4/ip_forward", forwarding)
+			s.wall(lb, atInput, "tcp dport 80 drop")
+			s.untilPorts(active, lb, "dropped", func(r portResults) bool { return r.Suspect+r.Blocked == 2 })
+			s.nft(lb, "delete table inet wall")
+			s.untilAllOpen(active)
+		}
+	}
+}
+
 func TestProbesMakeABlockedSpareALastResort(t *testing.T) {
 	testenv.ForFullCI(t)
 	s := newSite(t)

@@ -26,6 +26,8 @@ type Kernel struct {
 	socket int        // sends frames, and receives none
 	trap   table
 	groups []*groupHost
+
+	noRewrite bool // the kernel has refused a trap that writes to packets
 }
 
 func (k *Kernel) addGroup(log *slog.Logger) *groupHost {
@@ -88,7 +90,7 @@ func (k *Kernel) removeUnused() error {
 
 // setTrap puts the trap in force for all groups, on a host with these addresses.
 func (k *Kernel) setTrap(local map[netip.Addr]bool) error {
-	var want trap
+	want := trap{noRewrite: k.noRewrite}
 	steered := make(map[netip.Addr]bool)
 	for _, g := range k.groups {
 		want.devices = appendDevices(want.devices, g.site.Interfaces)
@@ -106,6 +108,10 @@ func (k *Kernel) setTrap(local map[netip.Addr]bool) error {
 		}
 	}
 	_, err := k.ensure(&k.trap, want)
+	if errors.Is(err, nft.ErrForbidden) && !k.noRewrite {
+		k.noRewrite = true
+		return k.setTrap(local)
+	}
 	return err
 }
 

@@ -26,6 +26,9 @@ import (
 //
 // So only the routing decision sees the own address, and the host needs no route or address for the test. Entries expire
 // by themselves, so a round changes no table.
+//
+// In an unprivileged container the kernel may forbid writing to a packet. Then the trap drops the probes that it cannot
+// steer, which a host that forwards would let pass by the wrong chain. Such a spare is tried at its own address: see withoutvip.go.
 
 const (
 	setArrived   = "arrived"
@@ -47,6 +50,7 @@ type trap struct {
 	absent    []detour
 	forwarded []status.Port
 	nat       bool
+	noRewrite bool
 }
 
 // detour is a destination that this host lacks, and an address of the same interface that it has.
@@ -107,6 +111,10 @@ func (t trap) steer(b builder) {
 	const unused = 32 // the offset of four zeros in a probe, which carry the number of the detour
 	for i, d := range t.absent {
 		f, number := nft.IPOf(d.to), binary.BigEndian.AppendUint32(nil, uint32(i+1))
+		if t.noRewrite {
+			b.rule("steer", f.Packets(), f.Dest.Is(d.to.AsSlice()), nft.Drop)
+			continue
+		}
 		b.rule("steer", f.Packets(), f.Dest.Is(d.to.AsSlice()), f.SetDest(d.by), nft.Set(nft.TransportHeader, unused, number), nft.Accept)
 		b.rule("restore", f.Packets(), nft.Equal(nft.TransportHeader, unused, number), f.SetDest(d.to), nft.Set(nft.TransportHeader, unused, make([]byte, 4)), nft.Accept)
 	}

@@ -33,7 +33,7 @@ var whyUntested = map[result]string{
 	failed:      "a balancer could not send or receive probes",
 	notServed:   "the balancers do not have the same frontends and backends",
 	apart:       "the balancers have no subnet in common",
-	needsVIP:    "the spare's firewall has rules that apply only while it has the VIP",
+	needsVIP:    "the spare's firewall has rules that can be tried only while it has the VIP",
 	needsRoutes: "the spare gets some of its routes only with the VIP",
 	otherPaths:  "a backend runs on a balancer's host, so only real clients show a difference",
 }
