@@ -3,19 +3,23 @@ package keeper
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
 	"sync/atomic"
-	"syscall"
 	"time"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
 // Health checks take seconds to find that the way to the backends is gone. If an interface has lost its link, the
 // kernel knows at once. So the keeper remembers by which interfaces the backends that are up are reached.
+//
+// A bridge for this host's containers or virtual machines, such as docker0, is different: it loses its carrier, or is
+// removed, when its last guest stops. That is the end of a backend, and no fault of the host. So it is left to the checks,
+// unless no other backend remains.
 
 const (
 	// linkPause is the shortest time between two searches. A host with containers changes its links all the time.
@@ -87,6 +91,8 @@ type hostLink struct {
 	name  string
 	up    bool // it has a carrier
 	addrs []netip.Addr
+
+	guestBridge bool // it is a bridge whose ports all lead to guests of this host
 }
 
 // backendRoutes has the interface of each backend.
@@ -95,6 +101,8 @@ type backendRoutes map[netip.Addr]backendRoute
 type backendRoute struct {
 	link string
 	left time.Time // when it stopped leading to a backend that is up, since it is down; zero: it still does
+
+	guestBridge bool // when it was last up; a bridge may go down because its uplink is removed
 }
 
 // lost returns the interfaces that lead to these backends and are down or gone. source returns the address from which
@@ -112,13 +120,18 @@ func (r *backendRoutes) lost(now time.Time, backends []netip.Addr, links []hostL
 	for _, backend := range backends {
 		from := source(backend)
 		i := slices.IndexFunc(links, func(l hostLink) bool { return slices.Contains(l.addrs, from) })
-		if old, down := next[backend]; i >= 0 && (!down || links[i].name == old.link) {
-			next[backend] = backendRoute{link: links[i].name}
+		switch old, down := next[backend]; {
+		case i < 0:
+		case down && links[i].name == old.link:
+			next[backend] = backendRoute{link: old.link, guestBridge: old.guestBridge}
+		case !down || links[i].guestBridge: // Docker gives a bridge a new name when it makes the network again
+			next[backend] = backendRoute{link: links[i].name, guestBridge: links[i].guestBridge}
 		}
 	}
 	*r = next
+	anyLeft := slices.ContainsFunc(backends, func(b netip.Addr) bool { return isUp(next[b].link) })
 	for _, route := range next {
-		if !isUp(route.link) {
+		if excused := route.guestBridge && anyLeft; !excused && !isUp(route.link) {
 			lost = append(lost, route.link)
 		}
 	}
@@ -126,31 +139,35 @@ func (r *backendRoutes) lost(now time.Time, backends []netip.Addr, links []hostL
 	return slices.Compact(lost)
 }
 
-// hostLinks lists this host's interfaces. Package net would read all addresses once for each of them.
+// hostLinks lists this host's interfaces.
 func hostLinks() (links []hostLink, _ error) {
-	interfaces, err := net.Interfaces()
-	if err != nil {
+	interfaces, err := netlink.LinkList()
+	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) { // the change that interrupts causes another search
 		return nil, err
 	}
-	dump, err := syscall.NetlinkRIB(unix.RTM_GETADDR, unix.AF_UNSPEC)
-	if err != nil {
+	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return nil, err
 	}
-	messages, err := syscall.ParseNetlinkMessage(dump)
 	addrs := make(map[int][]netip.Addr)
-	for _, m := range messages {
-		attrs, _ := syscall.ParseNetlinkRouteAttr(&m) // none at the end of the list
-		for _, a := range attrs {
-			if addr, ok := netip.AddrFromSlice(a.Value); ok && (a.Attr.Type == unix.IFA_ADDRESS || a.Attr.Type == unix.IFA_LOCAL) {
-				index := int(binary.NativeEndian.Uint32(m.Data[4:])) // of struct ifaddrmsg
-				addrs[index] = append(addrs[index], addr)
-			}
+	for _, a := range all {
+		addr, _ := netip.AddrFromSlice(a.IP)
+		addrs[a.LinkIndex] = append(addrs[a.LinkIndex], addr.Unmap())
+	}
+	hasUplink := make(map[int]bool)
+	for _, port := range interfaces {
+		if port.Type() != "veth" && port.Type() != "tuntap" {
+			hasUplink[port.Attrs().MasterIndex] = true
 		}
 	}
 	for _, ifi := range interfaces {
-		links = append(links, hostLink{ifi.Name, ifi.Flags&net.FlagRunning != 0, addrs[ifi.Index]})
+		a := ifi.Attrs()
+		links = append(links, hostLink{
+			name: a.Name, up: a.RawFlags&unix.IFF_RUNNING != 0, addrs: addrs[a.Index],
+			guestBridge: ifi.Type() == "bridge" && !hasUplink[a.Index],
+		})
 	}
-	return links, err
+	return links, nil
 }
 
 // sourceFor returns the address from which the kernel would reach a host, or an invalid one. It sends nothing.
