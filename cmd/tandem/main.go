@@ -120,6 +120,8 @@ func nextStep(err error) string {
 		return "'tandem status', 'tandem timeline' and the balancer's log may say more."
 	case errors.As(err, &known):
 		return ""
+	case errors.Is(err, fs.ErrPermission) && os.Geteuid() == 0:
+		return "Root lacks that right here. Check who owns the files, and in a container its capabilities."
 	case errors.Is(err, fs.ErrPermission):
 		return "Try it as root, or as the user that the balancer runs as."
 	case errors.Is(err, fs.ErrNotExist):

@@ -119,13 +119,7 @@ func loadAsBalancer(file string) (cfg *config.Config, err error) {
 		cfg, err = config.Load(file)
 	}()
 	<-done
-	if err == nil || os.Geteuid() != 0 {
-		return cfg, err
-	}
-	if _, asRoot := config.Load(file); asRoot == nil {
-		err = fmt.Errorf("%w\nRoot can read what is named above, but a balancer cannot: it runs as root without the right to read files of other users.\nGive the files to root: chown root FILE", err)
-	}
-	return nil, err
+	return cfg, err
 }
 
 // dropFileRights removes this thread's rights to open files regardless of their modes.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -31,13 +32,18 @@ func TestCheckReadsKeysWithTheRightsOfABalancer(t *testing.T) {
 	if os.Geteuid() != 0 {
 		return // other users have no such right
 	}
-	if err := os.Chown(key, 1, 1); err != nil {
-		t.Fatal(err)
-	}
-	code, shown := ran("check", file)
-	for _, want := range []string{"tandem.toml:2", "permission denied", "chown root"} {
-		if code != exitFailed || !strings.Contains(shown, want) {
-			t.Errorf("exit code %d, want %q in\n%s", code, want, shown)
+	for _, foreign := range []struct{ path, at string }{{key, "tandem.toml:2"}, {file, file}, {dir, file}} {
+		if err := errors.Join(os.Chmod(foreign.path, 0o700), os.Chown(foreign.path, 1000, 1000)); err != nil {
+			t.Fatal(err)
+		}
+		code, shown := ran("check", file)
+		for _, want := range []string{foreign.at, "permission denied", "chown root " + foreign.path + "\n"} {
+			if code != exitFailed || !strings.Contains(shown, want) {
+				t.Errorf("exit code %d, want %q in\n%s", code, want, shown)
+			}
+		}
+		if strings.Contains(shown, "run this as root") {
+			t.Errorf("root is told to be root:\n%s", shown)
 		}
 	}
 }

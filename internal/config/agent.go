@@ -238,7 +238,7 @@ func (c *agentChecker) load(path string, f AgentFlags) (*Agent, error) {
 	}
 	data, err := readConfig(path)
 	if err != nil {
-		return nil, Errors{{File: path, Msg: "cannot read the agent's configuration: " + withoutPath(err).Error()}}
+		return nil, Errors{{File: path, Msg: "cannot read the agent's configuration: " + withoutPath(err).Error(), Remedy: deniedRemedy(err)}}
 	}
 	c.dir = filepath.Dir(path)
 	return c.parse(path, data, f)
@@ -669,7 +669,7 @@ func (c *agentChecker) clientCertificate(certFile, keyFile text) (cert settings.
 		name := c.absPath(f.text)
 		data, err := c.text(name)
 		if err != nil && !errors.Is(err, errTooOpen) {
-			c.add(f.At, fmt.Sprintf("cannot read %s: %v", name, withoutPath(err)), "")
+			c.add(f.At, fmt.Sprintf("cannot read %s: %v", name, withoutPath(err)), deniedRemedy(err))
 			return settings.Certificate{}
 		}
 		blocks, _ := pemBlocks(data[:min(len(data), maxPEMFile)])

@@ -474,7 +474,8 @@ func (f *files) errorPages(l list) (all []settings.ErrorPage) {
 		case errors.Is(err, errNotHTTPResponse):
 			f.add(t.At, fmt.Sprintf("%s does not contain an HTTP response", file), `its first line is like "HTTP/1.0 503 Service Unavailable", and an empty line comes before the body; a page alone is an .html file`)
 		case err != nil:
-			f.add(t.At, fmt.Sprintf("cannot read %s: %v", file, withoutPath(err)), "check the name; a relative path starts at the directory of this file")
+			f.add(t.At, fmt.Sprintf("cannot read %s: %v", file, withoutPath(err)),
+				cmp.Or(deniedRemedy(err), "check the name; a relative path starts at the directory of this file"))
 		case len(body) == 0:
 			f.add(t.At, file+" is empty", "write something into it, or leave it out")
 		case len(body) > maxErrorPage:

@@ -90,7 +90,7 @@ func (f *files) networkFile(name text) (_ []netip.Prefix, ok bool) {
 	data, err := f.read(name.V)
 	if err != nil && !errors.Is(err, errTooOpen) {
 		f.add(name.At, fmt.Sprintf("cannot read %s: %v", name.V, withoutPath(err)),
-			"check the name; a relative path starts at the directory of this file")
+			cmp.Or(deniedRemedy(err), "check the name; a relative path starts at the directory of this file"))
 		return nil, false
 	}
 	networks, err := netlist.Parse(data)

@@ -218,7 +218,7 @@ func readConfigRemedy(err error) string {
 	if os.IsNotExist(err) {
 		return "name the file with --config, or do without one: tandem lb --vip ADDRESS --pool NAME"
 	}
-	return ""
+	return deniedRemedy(err)
 }
 
 // Parse checks a configuration in memory. name is used in errors and in [Config.Path]; readFile reads the key files.

@@ -143,16 +143,12 @@ func readRemedy(path string, err error) string {
 	switch {
 	case errors.Is(err, errTooOpen) && mount.Of(path) != mount.Plain:
 		return "on the host, change the file that is mounted here: chmod o-rwx FILE"
-	case errors.Is(err, fs.ErrPermission) && mount.Of(path) != mount.Plain:
-		return fmt.Sprintf("on the host, let this container's group read the file that is mounted here: sudo chgrp %d FILE, sudo chmod 640 FILE", os.Getegid())
 	case errors.Is(err, errTooOpen):
 		return "chmod 600 " + path
 	case errors.Is(err, fs.ErrNotExist):
 		return "make one: tandem keygen " + path
-	case errors.Is(err, fs.ErrPermission):
-		return "run this as root, or let a group of this user read the file: chgrp GROUP " + path + ", chmod 640 " + path
 	default:
-		return ""
+		return deniedRemedy(err)
 	}
 }
 

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -162,7 +163,8 @@ func (f *files) witness(keyFile, listen text) (w Witness) {
 	w.Listen, _ = f.listen(listen)
 	if keyFile.Set && !keyFile.Bad {
 		if _, err := f.read(keyFile.V); errors.Is(err, fs.ErrNotExist) { // a key that 'tandem keygen FILE' makes would be of no use
-			f.add(keyFile.At, "cannot read the key file: "+withoutPath(err).Error(), "make it on a balancer, and copy it here: tandem keygen --witness NAME")
+			f.add(keyFile.At, "cannot read the key file: "+withoutPath(err).Error(),
+				cmp.Or(deniedRemedy(err), "make it on a balancer, and copy it here: tandem keygen --witness NAME"))
 			return w
 		}
 	}
