@@ -3,14 +3,16 @@ package keeper
 import (
 	"cmp"
 	"context"
-	"errors"
+	"encoding/binary"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"time"
 
-	"github.com/vishvananda/netlink"
+	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 )
 
@@ -139,35 +141,69 @@ func (r *backendRoutes) lost(now time.Time, backends []netip.Addr, links []hostL
 	return slices.Compact(lost)
 }
 
-// hostLinks lists this host's interfaces.
+// hostLinks lists this host's interfaces. Package net would read all addresses once for each of them.
 func hostLinks() (links []hostLink, _ error) {
-	interfaces, err := netlink.LinkList()
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) { // the change that interrupts causes another search
+	interfaces, err := net.Interfaces()
+	if err != nil {
 		return nil, err
 	}
-	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+	dump, err := syscall.NetlinkRIB(unix.RTM_GETADDR, unix.AF_UNSPEC)
+	if err != nil {
 		return nil, err
 	}
+	messages, err := syscall.ParseNetlinkMessage(dump)
 	addrs := make(map[int][]netip.Addr)
-	for _, a := range all {
-		addr, _ := netip.AddrFromSlice(a.IP)
-		addrs[a.LinkIndex] = append(addrs[a.LinkIndex], addr.Unmap())
-	}
-	hasUplink := make(map[int]bool)
-	for _, port := range interfaces {
-		if port.Type() != "veth" && port.Type() != "tuntap" {
-			hasUplink[port.Attrs().MasterIndex] = true
+	for _, m := range messages {
+		attrs, _ := syscall.ParseNetlinkRouteAttr(&m) // none at the end of the list
+		for _, a := range attrs {
+			if addr, ok := netip.AddrFromSlice(a.Value); ok && (a.Attr.Type == unix.IFA_ADDRESS || a.Attr.Type == unix.IFA_LOCAL) {
+				index := int(binary.NativeEndian.Uint32(m.Data[4:])) // of struct ifaddrmsg
+				addrs[index] = append(addrs[index], addr)
+			}
 		}
 	}
+	bridges := guestBridges()
 	for _, ifi := range interfaces {
-		a := ifi.Attrs()
-		links = append(links, hostLink{
-			name: a.Name, up: a.RawFlags&unix.IFF_RUNNING != 0, addrs: addrs[a.Index],
-			guestBridge: ifi.Type() == "bridge" && !hasUplink[a.Index],
-		})
+		links = append(links, hostLink{ifi.Name, ifi.Flags&net.FlagRunning != 0, addrs[ifi.Index], bridges[ifi.Index]})
 	}
-	return links, nil
+	return links, err
+}
+
+// guestBridges returns, by index, the bridges that have no other ports than those of containers and virtual machines.
+func guestBridges() map[int]bool {
+	dump, _ := syscall.NetlinkRIB(unix.RTM_GETLINK, unix.AF_UNSPEC) // after an error, a bridge counts like any link
+	messages, _ := syscall.ParseNetlinkMessage(dump)
+	bridges, hasUplink := make(map[int]bool), make(map[int]bool)
+	for _, m := range messages {
+		switch kind, master := kindAndMaster(&m); kind {
+		case "bridge":
+			bridges[int(binary.NativeEndian.Uint32(m.Data[4:]))] = true // of struct ifinfomsg
+		case "veth", "tun":
+		default:
+			hasUplink[master] = true
+		}
+	}
+	maps.DeleteFunc(bridges, func(index int, _ bool) bool { return hasUplink[index] })
+	return bridges
+}
+
+// kindAndMaster reads the description of a link. A physical one has no kind.
+func kindAndMaster(m *syscall.NetlinkMessage) (kind string, master int) {
+	attrs, _ := syscall.ParseNetlinkRouteAttr(m)
+	for _, a := range attrs {
+		switch a.Attr.Type {
+		case unix.IFLA_MASTER:
+			master = int(binary.NativeEndian.Uint32(a.Value))
+		case unix.IFLA_LINKINFO:
+			infos, _ := netlink.UnmarshalAttributes(a.Value)
+			for _, info := range infos {
+				if info.Type == unix.IFLA_INFO_KIND {
+					kind = unix.ByteSliceToString(info.Data)
+				}
+			}
+		}
+	}
+	return kind, master
 }
 
 // sourceFor returns the address from which the kernel would reach a host, or an invalid one. It sends nothing.
