@@ -448,7 +448,7 @@ func (l *kernelLink) wrap(doing string, err error) error {
 	case isGone(err):
 		err = fmt.Errorf("%w (%w)", ErrNoInterface, err)
 	case errors.Is(err, unix.EPERM):
-		err = fmt.Errorf("%w; run as root or grant CAP_NET_ADMIN (a container needs --cap-add NET_ADMIN)", err)
+		err = fmt.Errorf("%w; grant CAP_NET_ADMIN (on a host root has it; a container needs --cap-add NET_ADMIN)", err)
 	case errors.Is(err, unix.EACCES):
 		err = fmt.Errorf("%w; IPv6 is switched off here (sysctl net.ipv6.conf.%s.disable_ipv6)", err, l.ifi.Name)
 	}

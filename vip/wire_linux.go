@@ -270,7 +270,7 @@ func wireError(ifi Interface, doing string, err error) error {
 	case errors.Is(err, unix.ENXIO) || errors.Is(err, unix.ENODEV):
 		err = fmt.Errorf("%w (%w)", ErrNoInterface, err)
 	case errors.Is(err, unix.EPERM):
-		err = fmt.Errorf("%w; run as root or grant CAP_NET_RAW (a container needs --cap-add NET_RAW)", err)
+		err = fmt.Errorf("%w; grant CAP_NET_RAW (on a host root has it; a container needs --cap-add NET_RAW)", err)
 	}
 	return fmt.Errorf("%s: %s: %w", ifi.Name, doing, err)
 }
