@@ -55,8 +55,8 @@ var subcommands = []subcommand{
 		defaults: options{n: 5}, peers: []string{"serf", "haproxy"}, needs: needPeers, setUp: installSerf, run: runApps,
 	},
 	{
-		name: "idle", flags: "json n for peer tandem",
-		defaults: options{n: 5, duration: 10 * time.Second}, peers: keepalivedPeers, needs: needPeers, run: idle,
+		name: "idle", flags: "json n for peer tandem before",
+		defaults: options{n: 5, duration: 10 * time.Second}, peers: keepalivedPeers, needs: needPeers, setUp: copyBuilds, run: idle,
 	},
 	{
 		name: "large", flags: "json n for scenario peer tandem before",
@@ -310,7 +310,7 @@ func (c *subcommand) prepare(o options) (work string, err error) {
 }
 
 func needPeers(o options) error {
-	if len(o.peers) == 0 {
+	if !slices.ContainsFunc(o.peers, func(p string) bool { return p != beforeProxy }) {
 		return nil
 	}
 	return peerMissing()

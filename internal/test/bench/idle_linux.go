@@ -6,10 +6,15 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // idleDelay is the time in which the effects of the observers end.
@@ -47,6 +52,9 @@ func idle(ctx context.Context, o options, out, errOut io.Writer) error {
 	began := time.Now()
 	all := options{peers: o.peers, adverts: []time.Duration{0}, tandem: o.tandem}
 	stacks := stacksFor(all, errOut)
+	if o.before != "" {
+		stacks = append(stacks, otherBuild(beforePath()))
+	}
 	report := IdleReport{Report: Report{Began: began.UTC(), Results: []Result{}}}
 	find := map[string]*IdleResult{}
 	for rep := range o.n {
@@ -85,6 +93,40 @@ func idle(ctx context.Context, o options, out, errOut io.Writer) error {
 			x.WakeUps.Median, x.MB.Median, x.Once.Median, x.Private.Median)
 	}
 	return t.Flush()
+}
+
+func beforePath() string { return filepath.Join(os.Getenv(workVar), beforeProxy, tandemName) }
+
+// copyBuilds copies the binaries that flags name, as build does with its own. How a file came into the page cache decides
+// how it is mapped: one that the linker had written gave a keeper 50 MB of RSS, and its copy 40 MB.
+func copyBuilds(o options, _ string) error {
+	for to, from := range map[string]string{tandemPath(): o.tandem, beforePath(): o.before} {
+		if from == "" {
+			continue
+		}
+		if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), os.RemoveAll(to)); err != nil {
+			return err
+		}
+		if out, err := exec.Command("cp", from, to).CombinedOutput(); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+	}
+	return nil
+}
+
+// otherBuild is Tandem with another binary on the balancers.
+func otherBuild(binary string) *stack {
+	st := tandem(0)
+	ours := st.balancer
+	st.name = beforeProxy
+	st.balancer = func(i int) ([]unit, error) {
+		units, err := ours(i)
+		for u := range units {
+			units[u].path = binary
+		}
+		return units, err
+	}
+	return st
 }
 
 // idleOnce starts a pair, stops all observers when it serves, and returns what each kind of process uses from
@@ -151,9 +193,18 @@ func (s *testbed) idleUsage(active string) (all []IdleResult, err error) {
 func usedTogether(x IdleResult, pids []int) IdleResult {
 	var cpu, wakeUps, rss, private float64
 	for _, pid := range pids {
-		u := usedBy(pid)
-		cpu, wakeUps, rss, private = cpu+u.CPU, wakeUps+wakeUpsOf(pid), rss+u.RSS, private+anonymousOf(pid)
+		cpu, wakeUps = cpu+exactProcessTime(pid).Seconds(), wakeUps+wakeUpsOf(pid)
+		rss, private = rss+usedBy(pid).RSS, private+anonymousOf(pid)
 	}
 	x.cpu, x.wakeUps, x.mb, x.private, x.once = []float64{cpu}, []float64{wakeUps}, []float64{rss}, []float64{private}, []float64{private + filePagesOf(pids)}
 	return x
+}
+
+// exactProcessTime is processTime from the process's own clock. A process at rest uses only about one tick a second.
+func exactProcessTime(pid int) time.Duration {
+	var used unix.Timespec
+	if clock := int32(^pid<<3 | 2); unix.ClockGettime(clock, &used) != nil { // what clock_getcpuclockid(3) returns
+		return processTime(pid)
+	}
+	return time.Duration(used.Nano())
 }
