@@ -29,12 +29,13 @@ type Claimer struct {
 	wire Wire
 	log  *slog.Logger
 
-	op        chan struct{} // held by the operation that uses link and wire
-	wake      chan struct{} // tells Run that its timers have changed
-	ping      chan struct{} // asks the listener whether it is alive
-	listening chan struct{} // closed when the listener begins
-	events    chan Event    // sent and closed by Run
-	ran       atomic.Bool
+	op           chan struct{} // held by the operation that uses link and wire
+	wake         chan struct{} // tells Run that its timers have changed
+	strangerSeen chan struct{} // wakes watchTaken
+	ping         chan struct{} // asks the listener whether it is alive
+	listening    chan struct{} // closed when the listener begins
+	events       chan Event    // sent and closed by Run
+	ran          atomic.Bool
 
 	muteLease muteLease
 
@@ -77,19 +78,20 @@ func NewClaimer(cfg Config, link Link, wire Wire, log *slog.Logger) (*Claimer, e
 	}
 	cfg.Budget.reserve(cfg.Addrs)
 	return &Claimer{
-		cfg:       cfg,
-		link:      link,
-		wire:      wire,
-		log:       log,
-		op:        make(chan struct{}, 1),
-		wake:      make(chan struct{}, 1),
-		ping:      make(chan struct{}, 1),
-		listening: make(chan struct{}),
-		events:    make(chan Event),
-		resolving: make(map[*pendingResolve]bool),
-		strangers: make(map[netip.Addr]net.HardwareAddr),
-		sending:   make(chan struct{}, 1),
-		st:        Status{Addrs: cfg.Addrs},
+		cfg:          cfg,
+		link:         link,
+		wire:         wire,
+		log:          log,
+		op:           make(chan struct{}, 1),
+		wake:         make(chan struct{}, 1),
+		strangerSeen: make(chan struct{}, 1),
+		ping:         make(chan struct{}, 1),
+		listening:    make(chan struct{}),
+		events:       make(chan Event),
+		resolving:    make(map[*pendingResolve]bool),
+		strangers:    make(map[netip.Addr]net.HardwareAddr),
+		sending:      make(chan struct{}, 1),
+		st:           Status{Addrs: cfg.Addrs},
 	}, nil
 }
 

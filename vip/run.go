@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/tandem-lb/tandem/internal/sys/alarm"
 )
 
 // Run keeps the claimed addresses until ctx ends, and then returns nil. Call it once. It first
@@ -119,8 +121,8 @@ type runner struct {
 
 // loop waits for what happens next and handles it, one thing at a time.
 func (k *runner) loop(ctx context.Context, changes <-chan LinkEvent) error {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
+	timer := alarm.NewTimer(0)
+	defer timer.Close()
 	for {
 		var out chan<- Event
 		var oldest Event

@@ -109,12 +109,18 @@ func (c *Claimer) probeEach(ctx context.Context) (net.HardwareAddr, error) {
 }
 
 // watchTaken asks once for all addresses, since a backup may later claim them without a Probe. Then it asks for the taken
-// ones, until ctx ends.
+// ones, until ctx ends. While there is none, it sleeps.
 func (c *Claimer) watchTaken(ctx context.Context) error {
 	for asked := c.cfg.Addrs; ; {
 		owners, err := Owners(ctx, c.wire, asked...)
 		if err == nil {
 			c.recordError(ctx, c.noteOwners(ctx, asked, owners))
+		}
+		if err == nil && len(asked) == 0 {
+			select {
+			case <-ctx.Done():
+			case <-c.strangerSeen:
+			}
 		}
 		select {
 		case <-ctx.Done():
@@ -146,6 +152,10 @@ func (c *Claimer) noteOwners(ctx context.Context, asked []netip.Addr, owners map
 		c.mu.Lock()
 		if delete(c.strangers, a); stranger {
 			c.strangers[a] = mac
+			select {
+			case c.strangerSeen <- struct{}{}:
+			default:
+			}
 		}
 		c.mu.Unlock()
 	}

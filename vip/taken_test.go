@@ -129,3 +129,19 @@ func TestAnAddressThatAPeerHasHeldIsTakenOverAtOnce(t *testing.T) {
 		})
 	}
 }
+
+func TestAnAddressThatIsTakenLongAfterTheStartIsWatchedToo(t *testing.T) {
+	inBubble(t, func(t *testing.T, seg *viptest.Segment) {
+		a, host := seg.Station(), seg.Station()
+		node := startSkipping(t, a)
+		wait(time.Minute)
+		check(t, host.AddAddr(netip.PrefixFrom(mistyped, 24)))
+		_, err := node.Probe(t.Context())
+		check(t, err)
+		check(t, node.Claim(t.Context()))
+		wantOwner(t, seg, mistyped, host, a)
+		check(t, host.DelAddr(netip.PrefixFrom(mistyped, 24)))
+		wait(time.Second + 2*vip.ProbeTime)
+		wantOwner(t, seg, mistyped, a)
+	})
+}

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"reflect"
+	"slices"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
@@ -86,6 +88,22 @@ type Table struct {
 	Ports    []uint16
 	HTTP3    *handover.HTTP3
 	Lifetime time.Duration // how long it must know this balancer's own connections
+}
+
+// equal is a fast reflect.DeepEqual, for each round of a keeper. o may be nil.
+func (t *Table) equal(o *Table) bool {
+	switch {
+	case o == nil, t.Serial != o.Serial, t.Device != o.Device, t.Shared != o.Shared, t.Lifetime != o.Lifetime:
+		return false
+	case t.HTTP3 != o.HTTP3 && !reflect.DeepEqual(t.HTTP3, o.HTTP3): // the pointers differ only after a reload
+		return false
+	}
+	return slices.Equal(t.Ports, o.Ports) && slices.EqualFunc(t.Members, o.Members, Member.equal)
+}
+
+func (m Member) equal(o Member) bool {
+	sameRun := m.Node == o.Node && m.Boot == o.Boot
+	return sameRun && slices.Equal(m.Addrs, o.Addrs) && slices.EqualFunc(m.MACs, o.MACs, slices.Equal)
 }
 
 // target returns the first member's name, or "" if there is no table.

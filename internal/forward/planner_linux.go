@@ -273,7 +273,7 @@ func (p *Planner) keep(t *Table) {
 	if p.table != nil {
 		t.Serial = p.table.Serial
 	}
-	if !reflect.DeepEqual(t, p.table) {
+	if !t.equal(p.table) {
 		p.open(t)
 	}
 }

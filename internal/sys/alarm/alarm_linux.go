@@ -25,13 +25,16 @@ type Alarm struct {
 
 	waits, sets, rings, guards syscall.RawConn // of these files
 
-	peek  func(fd uintptr) bool // in the form that waits needs
+	woken func(fd uintptr) bool // in the form that waits needs
+	peek  func(fd uintptr) bool // fetches the events
 	found [4]unix.EpollEvent    // result of peek
 	errno syscall.Errno         // error of peek
 	set   func(fd uintptr)      // in the form that sets and guards need
 	after unix.ItimerSpec       // the time for set
 
 	guarded atomic.Bool
+	asleep  bool        // peek has found nothing in this Wait
+	sticky  atomic.Bool // an event may come that stays until peek fetches it; Reset clears the timer's, and a read a socket's
 }
 
 // New returns an alarm without a time.
@@ -65,6 +68,13 @@ func New() (a *Alarm, err error) {
 	a.bell = os.NewFile(uintptr(bell), "bell")
 	if a.rings, err = a.bell.SyscallConn(); err != nil {
 		return nil, err
+	}
+	a.woken = func(fd uintptr) bool {
+		if a.asleep && !a.sticky.Swap(false) {
+			return true // the runtime has seen an event, and it does not matter which
+		}
+		a.asleep = true
+		return a.peek(fd)
 	}
 	a.peek = func(fd uintptr) bool {
 		n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, fd, uintptr(unsafe.Pointer(&a.found[0])), uintptr(len(a.found)), 0, 0, 0)
@@ -101,6 +111,7 @@ func (a *Alarm) Watch(c syscall.RawConn, events uint32) error {
 
 // WatchOnce makes Wait return when fd can be read. After that, fd wakes no thread until the next call.
 func (a *Alarm) WatchOnce(fd int) (failed error) {
+	a.sticky.Store(true)
 	closed := a.waits.Control(func(epoll uintptr) {
 		ev := unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLONESHOT, Fd: int32(fd)}
 		if failed = unix.EpollCtl(int(epoll), unix.EPOLL_CTL_MOD, fd, &ev); failed == unix.ENOENT {
@@ -122,6 +133,7 @@ func (a *Alarm) Reset(d time.Duration) {
 
 // Ring makes the alarm go off now. It is safe for concurrent use.
 func (a *Alarm) Ring() {
+	a.sticky.Store(true)
 	one := uint64(1)
 	a.rings.Control(func(fd uintptr) {
 		unix.RawSyscall(unix.SYS_WRITE, fd, uintptr(unsafe.Pointer(&one)), unsafe.Sizeof(one))
@@ -131,7 +143,8 @@ func (a *Alarm) Ring() {
 // Wait returns when the alarm goes off. It may also return early, or with an error after Close. Only one goroutine may
 // wait.
 func (a *Alarm) Wait() error {
-	if err := a.waits.Read(a.peek); errors.Is(err, os.ErrDeadlineExceeded) { // set by a guard
+	a.asleep = false
+	if err := a.waits.Read(a.woken); errors.Is(err, os.ErrDeadlineExceeded) { // set by a guard
 		return a.epoll.SetReadDeadline(time.Time{})
 	} else if err != nil {
 		return err

@@ -43,7 +43,7 @@ var parts = []part{
 	{"lbcore/check", nil, "a health check is the same for a pool's backends and an agent's app"},
 	{"lbcore/option", nil, "a plain value is declared once, for the file, the processes and lbcore"},
 	{"lbcore/password", nil, "password hashes are the same when a file is checked and when a client signs in"},
-	{"vip", imports("sys/nft"), "holds addresses; there is one encoder of nftables batches"},
+	{"vip", imports("sys/nft sys/alarm"), "holds addresses; there is one encoder of nftables batches"},
 	{"vip/viptest", imports("vip test/testenv"), "tests holders of addresses, and waits as all tests do"},
 
 	{
