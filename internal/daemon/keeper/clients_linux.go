@@ -15,6 +15,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/sys/alarm"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -82,8 +83,8 @@ func newClients(g *group, vips []netip.Addr) *clients {
 func (c *clients) publish(ctx context.Context, ch *peers.Channel) error {
 	var t publishState
 	defer t.close()
-	timer := time.NewTimer(collectEvery)
-	defer timer.Stop()
+	timer := alarm.NewTimer(collectEvery)
+	defer timer.Close()
 	for {
 		var next <-chan time.Time
 		if c.holds.Load() {

@@ -65,7 +65,11 @@ func (l *loop) reconcileReadiness(now time.Time) {
 			NoDefaultRoute: g.returnRoutes.lacks, Misses: g.missedPeers(),
 			WatchesClients: true, Sighting: g.arrivals.sighting, Verdict: g.arrivals.verdict,
 		}
-		if own != r.sent || now.Sub(r.sentAt) >= readinessInterval {
+		due := now.Sub(r.sentAt) >= readinessInterval
+		if due && g == l.groups[0] { // all that is repeated goes out together, and wakes a peer once
+			l.peerServices.sentAt, l.poolViews.sentAt = time.Time{}, time.Time{}
+		}
+		if own != r.sent || due {
 			if m := (peers.Message{Group: g.name, Readiness: &own}); own.Misses != "" || r.sent.Misses != "" {
 				l.peers.Flood(m)
 			} else {
