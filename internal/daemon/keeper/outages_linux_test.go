@@ -111,7 +111,7 @@ func untilGivenUp(s *site) time.Duration { return s.until("the host is given up"
 
 var outages = []outage{
 	{
-		name: "power loss", after: "it loses its power, hangs, or has a dead port or cable | up to", takes: 80 * ms,
+		name: "power loss", after: "it loses power, hangs, or has a dead port or cable | up to", takes: 80 * ms,
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.losePower() }),
 	},
 	{
@@ -123,7 +123,7 @@ var outages = []outage{
 		},
 	},
 	{
-		name: "power loss when the backup has no ARP budget", after: "to ask its kernel | up to", takes: 1000 * ms,
+		name: "power loss when the backup has no ARP budget", after: "to probe it | up to", takes: 1000 * ms,
 		fault: powerLossWithoutBudget(vip.Urgent),
 	},
 	{
@@ -200,15 +200,15 @@ var outages = []outage{
 		layout: layout{hosts: 1}, fault: moves(func(_ *site, lb1 *balancer) { lb1.front.deaf = true }),
 	},
 	{
-		name: "stopped in order", after: "it is stopped in order: SIGTERM, upgrade, reboot |",
+		name: "stopped in order", after: "it is stopped gracefully: SIGTERM, upgrade, reboot |",
 		fault: unnoticed(func(s *site) { s.lb1.stop() }),
 	},
 	{
-		name: "fewer backends", after: "serves on, and hands over after", takes: 10 * time.Second,
+		name: "fewer backends", after: "keeps serving, and hands over after", takes: 10 * time.Second,
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.proxy.sees(1, 2) }),
 	},
 	{
-		name: "a track fails", after: "serves on, and hands over after", takes: 10 * time.Second,
+		name: "a track fails", after: "keeps serving, and hands over after", takes: 10 * time.Second,
 		fault: moves(func(_ *site, lb1 *balancer) {
 			disk := &trackState{cfg: config.Track{Name: "disk", Weight: 100}}
 			lb1.loop.tracks.all = []*trackState{disk}
@@ -236,10 +236,10 @@ var outages = []outage{
 		},
 	},
 	{
-		name: "clients are told to reconnect", after: "It tells their clients to reconnect after a silence of", takes: 3999 * ms, fault: untilGivenUp,
+		name: "clients are told to reconnect", after: "It tells the clients to reconnect after", takes: 3999 * ms, fault: untilGivenUp,
 	},
 	{
-		name: "the switch stalls", after: "the pair is as it was within", takes: 423 * ms, cycle: 460 * ms, mostly: "a margin for the switch's ports",
+		name: "the switch stalls", after: "the pair recovers within", takes: 423 * ms, cycle: 460 * ms, mostly: "a margin for the switch's ports",
 		fault: func(s *site) time.Duration {
 			s.lb1.front, s.lb2.front = dead, dead
 			s.run(3 * time.Second)
@@ -265,7 +265,7 @@ var outages = []outage{
 		fault:  moves(func(_ *site, lb1 *balancer) { lb1.loop.emit(linksLost{"eth1"}) }),
 	},
 	{
-		name: "no backend is reached", after: "until the checks know: up to", takes: 11900 * ms, cycle: 60 * ms,
+		name: "no backend is reached", after: "until its health checks fail: up to", takes: 11900 * ms, cycle: 60 * ms,
 		fault: func(s *site) time.Duration {
 			s.lb1.proxy.sees(0, 0)
 			return s.checksKnow() + s.takeover()
@@ -338,7 +338,7 @@ var outages = []outage{
 		},
 	},
 	{
-		name: "power loss with votes", after: "until its votes have run out | up to", layout: layout{cluster: withWitness},
+		name: "power loss with votes", after: "until its votes expire | up to", layout: layout{cluster: withWitness},
 		takes: 353 * ms, cycle: 240 * ms,
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.losePower() }),
 	},

@@ -42,15 +42,15 @@ type Step struct {
 var Steps = []Step{
 	{
 		Name: "switch", Does: "hand the VIP over to the other balancer, and back", Risk: "nothing",
-		Row: "it is stopped in order: SIGTERM, upgrade, reboot | nothing", run: (*run).handOverAndBack,
+		Row: "it is stopped gracefully: SIGTERM, upgrade, reboot | nothing", run: (*run).handOverAndBack,
 	},
 	{
 		Name: "drain", Does: "take BACKEND out of its pool, and put it back", Risk: "nothing",
-		Row: "an app is stopped in order | nothing", run: (*run).drain,
+		Row: "an app is stopped gracefully | nothing", run: (*run).drain,
 	},
 	{
 		Name: "stop", Does: "have the agent of BACKEND stop its app as a deployment does, and start it again", Risk: "nothing",
-		Row: "an app is stopped in order | nothing", run: (*run).stopApp,
+		Row: "an app is stopped gracefully | nothing", run: (*run).stopApp,
 	},
 	{
 		Name: "death", Does: "cut BACKEND off from both balancers until its check has seen it", Risk: "some answers take longer; its sticky clients wait until then",
