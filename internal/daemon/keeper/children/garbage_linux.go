@@ -40,11 +40,19 @@ func CollectSmallHeap(ctx context.Context) {
 		case <-tick:
 		}
 		if heapInUse() <= smallHeap {
-			collecting.Lock()
-			runtime.GC()
-			collecting.Unlock()
+			collectOnOneThread()
 		}
 	}
+}
+
+// collectOnOneThread lets only one thread run Go code during a collection. Otherwise up to two threads wait in a loop for
+// a third to finish sweeping. At real-time priority they can keep it, and the rest of the host, from the processors for a
+// whole time slice of 0.1 s.
+func collectOnOneThread() {
+	collecting.Lock()
+	defer collecting.Unlock()
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	runtime.GC()
 }
 
 // CollectAfter frees what the decoding of a message of this size has left, if that is much. The runtime would let the heap grow to
@@ -59,9 +67,7 @@ func CollectAfter(size int) {
 }
 
 // CollectAlone makes all collections, until ctx ends: at the intervals above, and whenever the heap has grown by growth
-// bytes. It is for hosts with one processor, where the Go runtime must not collect by itself: its sweeping thread waits for
-// another thread in a loop, for a whole time slice, which is 0.1 s at real-time priority. CollectAlone lets only one thread
-// run Go code meanwhile, so there is no other thread to wait for.
+// bytes. It is for hosts with one processor, where the Go runtime must not collect by itself: see collectOnOneThread.
 func CollectAlone(ctx context.Context, growth uint64) {
 	defer setPercent(setPercent(-1))
 	tick := time.Tick(time.Second)
@@ -78,11 +84,7 @@ func CollectAlone(ctx context.Context, growth uint64) {
 		if heapSize() < left+growth && time.Since(collectedAt) < interval {
 			continue
 		}
-		collecting.Lock()
-		places := runtime.GOMAXPROCS(1)
-		runtime.GC()
-		runtime.GOMAXPROCS(places)
-		collecting.Unlock()
+		collectOnOneThread()
 		left, collectedAt = heapSize(), time.Now()
 	}
 }
