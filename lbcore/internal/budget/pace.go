@@ -22,18 +22,18 @@ const (
 	slowAhead = 32 << 10
 	// MaxAhead is the largest share. It is enough for the fastest receiver, and takes a usual response off its backend
 	// at once.
-	MaxAhead = 1 << 20
+	MaxAhead = 2 << 20
 
 	// windowGain is a window in multiples of what passes in a round trip. A sender may double its rate, and learns of
 	// the window a round trip late.
 	windowGain = 4
 )
 
-// Share returns how far one transfer may read ahead, while that many are busy. Those of a burst start
+// Share returns how far one transfer may read ahead, beside that many busy ones. Those of a burst start
 // before the next measurement, each with a smaller share, so the first ones must leave most of the room.
 func (b Budget) Share(used, busy int64) int {
 	room := max((b.low()-used)/16, int64(b)/128)
-	return powerOfTwo(min(max(room/max(busy, 1), MinAhead), MaxAhead))
+	return powerOfTwo(min(max(room/(busy+1), MinAhead), MaxAhead))
 }
 
 // powerOfTwo rounds down, so that reads fit the proxy's buffers.

@@ -58,7 +58,7 @@ func TestABurstOfTransfersFitsTheBudget(t *testing.T) {
 	if b.Full(used) {
 		t.Errorf("1,000 transfers that start between two measurements take %d MiB", used>>20)
 	}
-	if got := b.Share(int64(b), 1); got < MaxAhead {
+	if got := b.Share(int64(b), 0); got < 1<<20 {
 		t.Errorf("the only transfer of a full proxy gets %d", got)
 	}
 }

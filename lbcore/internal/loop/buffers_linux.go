@@ -39,8 +39,11 @@ type ReceiveBuffer struct {
 	segment      int // the size of the peer's segments
 }
 
-// ReceiveBufferOf returns false for a socket that is not TCP.
+// ReceiveBufferOf returns false for a socket that is not TCP, and for a negative fd.
 func ReceiveBufferOf(fd int) (ReceiveBuffer, bool) {
+	if fd < 0 {
+		return ReceiveBuffer{}, false
+	}
 	tcp, ok := tcpInfo(fd)
 	if !ok {
 		return ReceiveBuffer{}, false
