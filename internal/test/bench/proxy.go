@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -340,7 +341,7 @@ func (r *ProxyReport) markdown(peers []string) string {
 		if ours == nil {
 			continue
 		}
-		fmt.Fprintf(w, "| %s (`%s`), %s | %.3g |", s.what, s.name, s.unit, ours.Value.Median)
+		fmt.Fprintf(w, "| %s (`%s`), %s | %g |", s.what, s.name, s.unit, rounded(ours.Value.Median))
 		cell := func(p string, value func(*ProxyResult) string) {
 			text := "–"
 			if x := r.find(s.name, p); x != nil && x.N > 0 {
@@ -349,7 +350,7 @@ func (r *ProxyReport) markdown(peers []string) string {
 			fmt.Fprintf(w, " %s |", text)
 		}
 		for _, p := range peers {
-			cell(p, func(x *ProxyResult) string { return fmt.Sprintf("%.3g", x.Value.Median) })
+			cell(p, func(x *ProxyResult) string { return fmt.Sprint(rounded(x.Value.Median)) })
 		}
 		for _, p := range peers {
 			cell(p, func(x *ProxyResult) string { return fmt.Sprintf("%.2f", x.Ratio.Median) })
@@ -357,6 +358,12 @@ func (r *ProxyReport) markdown(peers []string) string {
 		fmt.Fprintln(w)
 	}
 	return w.String()
+}
+
+// rounded keeps three digits.
+func rounded(x float64) float64 {
+	x, _ = strconv.ParseFloat(fmt.Sprintf("%.3g", x), 64) // it reads what fmt writes
+	return x
 }
 
 func certificatePath(dir string) string { return filepath.Join(dir, "bench.pem") }
