@@ -47,14 +47,15 @@ func Memory(root fs.FS) (lowest, free int64) {
 	return lowest, free
 }
 
-// tasks returns the lowest limit on processes and threads together.
-func tasks(root fs.FS) int64 {
-	lowest := int64(unlimited)
+// tasks returns the lowest limit on processes and threads together, and how many more can start now.
+func tasks(root fs.FS) (lowest, free int64) {
+	lowest, free = unlimited, unlimited
 	_, dirs := cgroups(root, "pids")
 	for _, dir := range dirs {
-		lowest = min(lowest, numberOr(unlimited, read(root, dir, "pids.max")))
+		limit := numberOr(unlimited, read(root, dir, "pids.max"))
+		lowest, free = min(lowest, limit), min(free, limit-numberOr(0, read(root, dir, "pids.current")))
 	}
-	return lowest
+	return lowest, free
 }
 
 // cgroups returns the directories of the process's group for a controller, and of its parents. A container may see its

@@ -32,3 +32,12 @@ func TestProcessorsHeedMemoryAndTasks(t *testing.T) {
 		t.Errorf("without /proc: %d of 32 processors", got)
 	}
 }
+
+func TestAnotherProxyNeedsFreeTasks(t *testing.T) {
+	for current, fits := range map[string]bool{"76\n": true, "77\n": false} {
+		root := fstest.MapFS{"sys/fs/cgroup/pids.max": {Data: []byte("100\n")}, "sys/fs/cgroup/pids.current": {Data: []byte(current)}}
+		if err := checkTasks(root, 4); (err == nil) != fits {
+			t.Errorf("with %q of 100 tasks in use: %v", current, err)
+		}
+	}
+}

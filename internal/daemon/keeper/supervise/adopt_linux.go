@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -258,13 +259,16 @@ func CheckListenerCount(loops, frontends int) error {
 // Loops returns the number of the proxy's loops: as configured, or one for each processor that it should use. An
 // adopted proxy keeps its number, since each loop has a socket whose queue must not be lost.
 func (o *Orphans) Loops(configured, frontends int) int {
-	loops := loopsFor(cmp.Or(configured, limits.Processors()), frontends)
+	processors := limits.Processors()
+	loops := loopsFor(cmp.Or(configured, processors), frontends)
 	switch {
 	case o.serving != nil && o.serving.hello.Start.Loops != loops:
 		o.log.Warn("the number of the proxy's loops changes when the balancer is restarted", "loops", o.serving.hello.Start.Loops, "configured", loops)
 		return o.serving.hello.Start.Loops
 	case o.serving == nil && loops < configured:
 		o.log.Warn("the proxy has fewer loops than configured, so that it can have a socket for each loop and frontend", "loops", loops, "configured", configured)
+	case configured == 0 && processors < runtime.NumCPU():
+		o.log.Info("the proxy has fewer loops than there are processors, because memory or tasks are limited", "loops", loops)
 	}
 	return loops
 }

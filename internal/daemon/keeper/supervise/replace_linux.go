@@ -7,6 +7,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/sys/limits"
 )
 
 // A proxy is replaced without losing a connection. The new one gets the same listening sockets, and so the same queues
@@ -56,6 +57,10 @@ func (d *Proxies) Replace(id uint64, reloading bool, now time.Time) {
 		return
 	case !d.current.ready:
 		d.outcome(id, "the proxy is only starting", "try again when 'tandem status --verbose' says that it is ready")
+		return
+	}
+	if err := limits.CheckTasks(d.start.Loops); err != nil {
+		d.outcome(id, err.Error(), "wait until the old proxies have drained, or raise --pids-limit or TasksMax")
 		return
 	}
 	next, err := d.newProxy()
