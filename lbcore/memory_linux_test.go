@@ -74,6 +74,7 @@ func TestSlowClientsAreShedAndOthersServed(t *testing.T) {
 					resp, err := c.Get(url)
 					if err == nil {
 						_, err = io.Copy(io.Discard, resp.Body)
+						resp.Body.Close()
 					}
 					if err != nil || resp.StatusCode != 200 {
 						t.Errorf("the well-behaved client: %v, %v", resp, err)

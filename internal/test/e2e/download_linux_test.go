@@ -19,7 +19,7 @@ func TestASlowDownloadOutlivesTheProxysSocket(t *testing.T) {
 	t.Parallel()
 	for _, event := range []string{"stop", "handover"} {
 		t.Run(event, func(t *testing.T) {
-			const size = 4 << 20
+			const size = 768 << 10 // the proxy reads that far ahead before it knows the pace
 			s := newSite(t)
 			l, err := s.hosts["web3"].Listen("tcp", netip.MustParseAddrPort("192.168.42.23:3000"))
 			s.must(err)

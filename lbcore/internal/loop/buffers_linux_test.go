@@ -18,7 +18,7 @@ func TestAReceiveBufferShrinksWhenFullAndGrowsAgain(t *testing.T) {
 	fd, _ := Connect(l.Addr().(*net.TCPAddr).AddrPort(), 0, small)
 	defer Close(fd)
 	if !setAutotuning(fd, true) {
-		t.Skip("this kernel has no SO_BUF_LOCK")
+		testenv.Missing(t, "SO_BUF_LOCK; use Linux 5.14 or later")
 	}
 	peer, err := l.Accept()
 	if err != nil {
