@@ -101,8 +101,9 @@ type hostLink struct {
 type backendRoutes map[netip.Addr]backendRoute
 
 type backendRoute struct {
-	link string
-	left time.Time // when it stopped leading to a backend that is up, since it is down; zero: it still does
+	link   string
+	source netip.Addr // this host's address there, which outlasts a new name of the interface
+	left   time.Time  // when it stopped leading to a backend that is up, since it is down; zero: it still does
 
 	guestBridge bool // when it was last up; a bridge may go down because its uplink is removed
 }
@@ -124,10 +125,10 @@ func (r *backendRoutes) lost(now time.Time, backends []netip.Addr, links []hostL
 		i := slices.IndexFunc(links, func(l hostLink) bool { return slices.Contains(l.addrs, from) })
 		switch old, down := next[backend]; {
 		case i < 0:
-		case down && links[i].name == old.link:
-			next[backend] = backendRoute{link: old.link, guestBridge: old.guestBridge}
-		case !down || links[i].guestBridge: // Docker gives a bridge a new name when it makes the network again
-			next[backend] = backendRoute{link: links[i].name, guestBridge: links[i].guestBridge}
+		case !down:
+			next[backend] = backendRoute{link: links[i].name, source: from, guestBridge: links[i].guestBridge}
+		case from == old.source:
+			next[backend] = backendRoute{link: links[i].name, source: from, guestBridge: old.guestBridge}
 		}
 	}
 	*r = next

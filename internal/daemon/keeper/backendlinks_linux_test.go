@@ -28,6 +28,8 @@ func TestTheLinkToBackendsIsMissed(t *testing.T) {
 		{"the checks know, and the peers check again", 0, nil, links(false), back, []string{"eth1"}},
 		{"the peers have answered", linkMemory, nil, links(false), back, nil},
 		{"it is back", 0, addrs("10.1.0.21"), links(true), back, nil},
+		{"it is renamed", 0, addrs("10.1.0.21"), []hostLink{{name: "apps", up: true, addrs: []netip.Addr{back}}}, back, nil},
+		{"it gets its old name", 0, addrs("10.1.0.21"), links(true), back, nil},
 		{"it is deleted, and the default route applies", time.Hour, addrs("10.1.0.21"), links(true)[:1], front, []string{"eth1"}},
 		{"the checks succeed by that route", linkMemory, addrs("10.1.0.21"), links(true)[:1], front, nil},
 	} {
