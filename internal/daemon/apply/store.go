@@ -56,7 +56,7 @@ func (s store) writable() error {
 	case errors.Is(err, syscall.EROFS):
 		return fmt.Errorf("%s is read-only for the balancer; in a container, mount that directory writable; under systemd, give the unit ReadWritePaths=%[1]s", dir)
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("the balancer may not write in %s; give that directory to the user that it runs as", dir)
+		return fmt.Errorf("the balancer may not write in %s; give that directory to the user that it runs as, which has the ID %d", dir, os.Geteuid())
 	case err == nil:
 		d.Discard()
 	}
