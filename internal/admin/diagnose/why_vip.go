@@ -504,8 +504,11 @@ var reasons = map[string]reason{
 	},
 	"preempted": {because: "PEER would clearly serve better, and preempt is on."},
 	"fitter": {
-		because: "PEER could serve clearly better than NODE, and did so for a while: it sees more backends up, or a check fails at NODE.",
-		next:    []string{"'tandem backends' shows which balancer sees what up", "look at the network between NODE and the backends"},
+		because: "PEER could serve clearly better than NODE, and did so for a while: it sees more backends up, or a track fails on NODE.",
+		next: []string{
+			"'tandem status --node NODE' shows whether a track fails",
+			"'tandem backends' shows which balancer sees what up; if they differ, look at the network between NODE and the backends",
+		},
 	},
 	"no-majority": {
 		because: "A majority of the voters did not back NODE, or did not answer it in time. With policy safety it must not hold the VIP then.",
