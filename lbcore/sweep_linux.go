@@ -106,9 +106,11 @@ func (m *meter) socket(fd int32) {
 	m.backlog += n
 }
 
-func (m *meter) buffer(b []byte) {
-	m.heap += int64(cap(b))
-	m.backlog += int64(len(b))
+func (m *meter) buffer(b []byte) { m.held(len(b), cap(b)) }
+
+func (m *meter) held(waiting, memory int) {
+	m.heap += int64(memory)
+	m.backlog += int64(waiting)
 }
 
 func (m *meter) session(h *h2session) {
@@ -116,7 +118,7 @@ func (m *meter) session(h *h2session) {
 	m.buffer(h.in)
 	m.buffer(h.conn.Out)
 	for v := range h.streams {
-		m.buffer(v.via.stream.s.Buffer())
+		m.held(v.via.stream.s.Buffered())
 		m.exchange(v.x)
 		if h.c.via.h3 != nil {
 			m.heap += h3RequestCost
@@ -143,7 +145,7 @@ func (m *meter) exchange(x *exchange) {
 	switch u := x.up; {
 	case u == nil:
 	case u.stream != nil:
-		m.buffer(u.stream.s.Buffer())
+		m.held(u.stream.s.Buffered())
 	default:
 		m.socket(u.fd)
 		if u.tls != nil {

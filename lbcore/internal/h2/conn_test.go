@@ -130,7 +130,7 @@ func TestWindowsOpenAsBytesGoOn(t *testing.T) {
 		}
 		s := p.changed[0]
 		s.Widen()
-		if held := len(s.src.body) - s.src.off; held > 65535 {
+		if held := s.src.unread(); held > 65535 {
 			t.Fatalf("%d bytes are held", held)
 		}
 		got := read(s)

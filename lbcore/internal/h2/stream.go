@@ -79,13 +79,11 @@ func (s *Stream) recycle() {
 	if !s.closed || !s.closeCalled || s.late || c.block.s == s || len(c.free) >= keptStreams {
 		return
 	}
-	src := inbound{kept: s.src.kept[:0], body: s.src.body[:0]}
+	src := inbound{kept: s.src.kept[:0], body: s.src.body}
 	if cap(src.kept) > keptText {
 		src.kept = nil
 	}
-	if cap(src.body) > keptText {
-		src.body = nil
-	}
+	src.body.reset()
 	*s = Stream{req: s.req, resp: s.resp, src: src}
 	c.free = append(c.free, s)
 }
@@ -331,8 +329,7 @@ type message struct {
 type inbound struct {
 	kept    []byte // memory for the first head
 	head    []byte // text that waits: the head, or the end of a chunked body
-	body    []byte // of the body; the bytes from off on wait
-	off     int
+	body    queue
 	chunked bool
 	left    int64 // of a body with a length, still to come; -1 without
 	ended   bool  // the peer's message is complete
@@ -371,12 +368,7 @@ func (s *inbound) add(data []byte, ended bool) bool {
 			return false
 		}
 	}
-	if s.off == len(s.body) {
-		s.body, s.off = s.body[:0], 0
-	} else if s.off > cap(s.body)/2 && len(s.body)+len(data) > cap(s.body) {
-		s.body, s.off = s.body[:copy(s.body, s.body[s.off:])], 0
-	}
-	s.body = append(s.body, data...)
+	s.body.write(data)
 	s.ended = s.ended || ended
 	return true
 }
@@ -395,7 +387,7 @@ func (s *inbound) complete() bool { return s.begun && (s.ended || !s.chunked && 
 
 // pending reports whether there is something to read.
 func (s *inbound) pending() bool {
-	return len(s.head) > 0 || s.off < len(s.body) || s.chunked && s.ended && !s.closed
+	return len(s.head) > 0 || s.unread() > 0 || s.chunked && s.ended && !s.closed
 }
 
 // read fills buf with text. body is how many of its bytes belong to the peer's body.
@@ -411,7 +403,10 @@ func (s *inbound) read(buf []byte) (n, body int) {
 		}
 		k, b := s.readBody(buf[n:])
 		n, body = n+k, body+b
-		if s.off < len(s.body) || !s.chunked || !s.ended || s.closed {
+		if b > 0 {
+			continue
+		}
+		if s.unread() > 0 || !s.chunked || !s.ended || s.closed {
 			return n, body
 		}
 		s.closed = true
@@ -420,7 +415,7 @@ func (s *inbound) read(buf []byte) (n, body int) {
 }
 
 func (s *inbound) readBody(buf []byte) (n, body int) {
-	data := s.body[s.off:]
+	data := s.body.peek()
 	switch {
 	case len(data) == 0:
 		return 0, 0
@@ -433,22 +428,18 @@ func (s *inbound) readBody(buf []byte) (n, body int) {
 		body = min(len(data), len(buf)-chunkFrame)
 		n = len(http1.AppendChunk(buf[:0], data[:body]))
 	}
-	if s.off += body; s.off == len(s.body) {
-		s.off = 0
-		if s.body = s.body[:0]; cap(s.body) > 2*maxFrame {
-			s.body = nil
-		}
-	}
+	s.body.discard(body)
 	return n, body
 }
 
 // unread returns how many bytes of the body wait.
-func (s *inbound) unread() int { return len(s.body) - s.off }
+func (s *inbound) unread() int { return s.body.len }
 
 // drop forgets the text that waits, and returns how much of it was body.
 func (s *inbound) drop() int {
 	n := s.unread()
-	s.head, s.body, s.off, s.tail = nil, s.body[:0], 0, nil
+	s.head, s.tail = nil, nil
+	s.body.reset()
 	s.closed = true
 	return n
 }
@@ -471,8 +462,8 @@ func (s *Stream) Read(now time.Duration, buf []byte) int {
 	return n
 }
 
-// Buffer returns the memory that holds the part of the peer's body that has come. It is for measuring.
-func (s *Stream) Buffer() []byte { return s.src.body }
+// Buffered returns how many bytes of the peer's body wait, and how much memory holds them.
+func (s *Stream) Buffered() (unread, memory int) { return s.src.unread(), s.src.body.memory() }
 
 // Readable reports whether Read would give something.
 func (s *Stream) Readable() bool { return s.src.pending() }
