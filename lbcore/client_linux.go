@@ -216,16 +216,6 @@ func (c *client) register() bool {
 	return err == nil
 }
 
-// closeUnregistered closes the connections that are not registered with the loop. The loop closes the others when it
-// ends.
-func (w *worker) closeUnregistered() {
-	w.Wheel.Each(func(owner loop.Expirer) {
-		if c, ok := owner.(*client); ok && c.unregistered() {
-			loop.Close(int(c.fd))
-		}
-	})
-}
-
 // readRequest reads bytes until a head is complete. It reports whether there is more to do.
 func (c *client) readRequest() bool {
 	x := c.x

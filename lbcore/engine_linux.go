@@ -74,10 +74,8 @@ func (e *engine) run(ctx context.Context) error {
 	for i, w := range e.workers {
 		wg.Go(func() {
 			defer cancel()
-			own, stop := context.WithCancel(context.WithoutCancel(ctx))
-			defer stop()
-			defer context.AfterFunc(ctx, func() { w.stopHandshakes(); stop() })()
-			errs[i] = w.Run(own)
+			defer context.AfterFunc(ctx, func() { w.stopHandshakes(); w.Post(w.stop) })()
+			errs[i] = w.Run(context.WithoutCancel(ctx))
 			w.endLog()
 			w.closePipes()
 			w.closeUnregistered()

@@ -1,0 +1,43 @@
+package lbcore
+
+import (
+	"math"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/loop"
+)
+
+// stop ends the loop, which then closes the connections that are registered with it.
+func (w *worker) stop() {
+	w.EachHandler(0, math.MaxInt, func(h loop.Handler) {
+		if c, ok := h.(*client); ok {
+			c.resetIfCutShort()
+		}
+	})
+	w.Stop()
+}
+
+// closeUnregistered closes the other connections, once the loop has ended.
+func (w *worker) closeUnregistered() {
+	w.Wheel.Each(func(owner loop.Expirer) {
+		if c, ok := owner.(*client); ok && c.unregistered() {
+			c.resetIfCutShort()
+			loop.Close(int(c.fd))
+		}
+	})
+}
+
+// resetIfCutShort makes a socket close with a reset if its peer is still owed data. After an orderly end, a peer that
+// knows no length would take a part for the whole.
+func (c *client) resetIfCutShort() {
+	switch c.phase {
+	case phaseBusy:
+		loop.Reset(int(c.fd))
+	case phaseTunnel:
+		if !c.x.tunnel.clientShut {
+			loop.Reset(int(c.fd))
+		}
+		if !c.x.tunnel.clientDone {
+			loop.Reset(int(c.x.up.fd))
+		}
+	}
+}
