@@ -141,7 +141,7 @@ func (a *Alarm) Ring() {
 }
 
 // Wait returns when the alarm goes off. It may also return early, or with an error after Close. Only one goroutine may
-// wait.
+// wait. It should call Reset before each Wait, or a time that has passed may end one more.
 func (a *Alarm) Wait() error {
 	a.asleep = false
 	if err := a.waits.Read(a.woken); errors.Is(err, os.ErrDeadlineExceeded) { // set by a guard

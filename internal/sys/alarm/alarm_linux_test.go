@@ -25,6 +25,12 @@ func TestAnAlarmRingsOnceAtItsTimeAndEndsWhenClosed(t *testing.T) {
 	if early := time.Since(began); early < 20*time.Millisecond {
 		t.Errorf("it rang after %v, want 20 ms or more", early)
 	}
+	a.Reset(time.Hour)
+	a.waits.Control(func(fd uintptr) {
+		if a.peek(fd) {
+			t.Error("it still rings after a Reset")
+		}
+	})
 	ended := make(chan error)
 	go func() { ended <- a.Wait() }()
 	a.Close()
