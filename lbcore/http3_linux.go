@@ -90,6 +90,9 @@ func (e *engine) closeHTTP3s() {
 
 // closeHTTP3Clients closes the connections to these addresses, also those of servers that have retired.
 func (e *engine) closeHTTP3Clients(addrs []netip.Addr) {
+	if len(addrs) == 0 {
+		return
+	}
 	for _, w := range e.workers {
 		w.visitClients(0, func(c *client) {
 			if from := c.via.h3; from != nil && slices.Contains(addrs, from.To.Addr()) {
