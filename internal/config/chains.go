@@ -124,7 +124,10 @@ func (k ExpiryKind) usage() x509.ExtKeyUsage {
 	return x509.ExtKeyUsageServerAuth
 }
 
-var publicRoots = sync.OnceValue(func() *x509.CertPool { return certchain.PublicRoots(x509.SystemCertPool) })
+var publicRoots = sync.OnceValue(func() *x509.CertPool {
+	system, _ := x509.SystemCertPool() // nil if they cannot be read
+	return certchain.PublicRoots(system)
+})
 
 func (k ExpiryKind) clients() certchain.Clients {
 	return certchain.Clients{Now: time.Now(), Usage: k.usage(), Public: publicRoots}

@@ -62,7 +62,7 @@ type storage interface {
 }
 
 func newOrderer(cfg *ipc.Certify, b storage, pause func(failures int) time.Duration) (*orderer, error) {
-	roots, err := rootsFor(cfg.CAs, func() (*x509.CertPool, error) { return certchain.SystemRoots(), nil })
+	roots, err := rootsFor(cfg.CAs, certchain.SystemRoots)
 	if err != nil {
 		return nil, err
 	}
@@ -88,9 +88,9 @@ func newOrderer(cfg *ipc.Certify, b storage, pause func(failures int) time.Durat
 }
 
 // rootsFor returns the CAs that may sign an authority's own certificate.
-func rootsFor(own []byte, system func() (*x509.CertPool, error)) (*x509.CertPool, error) {
+func rootsFor(own []byte, system func() *x509.CertPool) (*x509.CertPool, error) {
 	if len(own) == 0 {
-		return certchain.PublicRoots(system), nil
+		return certchain.PublicRoots(system()), nil
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(own) {

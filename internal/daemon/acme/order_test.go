@@ -11,11 +11,11 @@ import (
 
 func TestTheAuthorityIsKnownInAnEmptyContainerToo(t *testing.T) {
 	empty := x509.NewCertPool()
-	for why, system := range map[string]func() (*x509.CertPool, error){
-		"none are found":      func() (*x509.CertPool, error) { return empty, nil },
-		"they cannot be read": func() (*x509.CertPool, error) { return nil, errors.New("no") },
+	for why, system := range map[string]func() *x509.CertPool{
+		"none are found":      func() *x509.CertPool { return empty },
+		"they cannot be read": func() *x509.CertPool { return nil },
 	} {
-		if pool, err := rootsFor(nil, system); err != nil || pool.Equal(empty) {
+		if pool, err := rootsFor(nil, system); err != nil || pool == nil || pool.Equal(empty) {
 			t.Errorf("%s: %v", why, err)
 		}
 	}

@@ -315,9 +315,7 @@ func (p *process) work(ctx context.Context) error {
 
 func (p *process) runConfig(ctx context.Context, cfg *ipc.Certify) {
 	p.syncPeers(ctx)
-	if err := certchain.ReloadSystemRoots(); err != nil {
-		p.log.Error("the system's root certificates were not read again; the former ones stay in use", "err", err)
-	}
+	certchain.ReloadSystemRoots(p.log)
 	o, err := newOrderer(cfg, p, p.pause)
 	if err != nil {
 		p.log.Error("no certificate can be ordered", "err", err)

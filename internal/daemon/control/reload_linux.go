@@ -61,9 +61,7 @@ func (p *Process) commitReload(m *ipc.Commit) {
 		p.keeper.Send(&ipc.Committed{ID: m.ID, Error: "control is not prepared for it"})
 		return
 	}
-	if err := certchain.ReloadSystemRoots(); err != nil {
-		p.log.Error("the system's root certificates were not read again; the former ones stay in use", "err", err)
-	}
+	certchain.ReloadSystemRoots(p.log)
 	if was := p.config.Swap(next); !reflect.DeepEqual(was.Consul, next.Consul) {
 		p.pools.resolver.names.Restart() // or queries would go on waiting at the old server
 	}

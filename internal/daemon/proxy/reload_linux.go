@@ -71,9 +71,7 @@ func (p *Process) tryPrepare(m *ipc.Prepare, files []*os.File) error {
 		return err
 	}
 	// The first checks of a new pool may need a new root.
-	if err := certchain.ReloadSystemRoots(); err != nil {
-		p.log.Error("the system's root certificates were not read again; the former ones stay in use", "err", err)
-	}
+	certchain.ReloadSystemRoots(p.log)
 	pools, err := poolConfigs(r.start.Pools)
 	if err != nil {
 		return err

@@ -9,10 +9,10 @@ import (
 
 // PublicRoots returns the roots of the system. A container that holds nothing but Tandem has none; Mozilla's list
 // replaces them.
-func PublicRoots(system func() (*x509.CertPool, error)) *x509.CertPool {
+func PublicRoots(system *x509.CertPool) *x509.CertPool {
 	pool := x509.NewCertPool()
-	if s, err := system(); err == nil && !s.Equal(pool) {
-		return s
+	if system != nil && !system.Equal(pool) {
+		return system
 	}
 	for root := range bundle.Roots() {
 		if cert, err := x509.ParseCertificate(root.Certificate); err == nil {

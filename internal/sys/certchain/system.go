@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -44,23 +45,23 @@ func SystemRoots() *x509.CertPool {
 }
 
 // ReloadSystemRoots reads the roots again if this process uses them. If a bundle, a directory or a file that is still
-// in one can no longer be read, it returns the error, and the former roots stay.
-func ReloadSystemRoots() error {
+// in one can no longer be read, it logs the error, and the former roots stay.
+func ReloadSystemRoots(log *slog.Logger) {
 	systemRoots.Lock()
 	defer systemRoots.Unlock()
 	if systemRoots.pool == nil {
-		return nil
+		return
 	}
 	files := readRootFiles()
 	for path, before := range systemRoots.paths {
 		if err := files.paths[path]; before == nil && err != nil {
-			return err
+			log.Error("the system's root certificates were not read again; the former ones stay in use", "err", err)
+			return
 		}
 	}
 	if files.sum() != systemRoots.sum {
 		files.use()
 	}
-	return nil
 }
 
 // SystemRootsSum returns a digest of the roots that are on the disk now. It covers their permissions, since processes

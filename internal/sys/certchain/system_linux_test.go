@@ -1,7 +1,9 @@
 package certchain
 
 import (
+	"bytes"
 	"crypto/x509"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -43,8 +45,10 @@ func TestTheSystemsRootsChangeOnlyAtAReload(t *testing.T) {
 		}
 		want := x509.NewCertPool()
 		want.AppendCertsFromPEM(slices.Concat(step.want...))
-		if err := ReloadSystemRoots(); (err != nil) != step.fails || !SystemRoots().Equal(want) {
-			t.Errorf("%s: error %v; the roots are right: %v", step.name, err, SystemRoots().Equal(want))
+		var logged bytes.Buffer
+		ReloadSystemRoots(slog.New(slog.NewTextHandler(&logged, nil)))
+		if (logged.Len() > 0) != step.fails || !SystemRoots().Equal(want) {
+			t.Errorf("%s: logged %q; the roots are right: %v", step.name, &logged, SystemRoots().Equal(want))
 		}
 	}
 }
