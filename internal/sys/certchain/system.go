@@ -1,6 +1,8 @@
 package certchain
 
 import (
+	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"crypto/x509"
 	"errors"
@@ -45,7 +47,7 @@ func SystemRoots() *x509.CertPool {
 }
 
 // ReloadSystemRoots reads the roots again if this process uses them. If a bundle, a directory or a file that is still
-// in one can no longer be read, it logs the error, and the former roots stay.
+// in one can no longer be read whole, it logs the error, and the former roots stay.
 func ReloadSystemRoots(log *slog.Logger) {
 	systemRoots.Lock()
 	defer systemRoots.Unlock()
@@ -88,10 +90,13 @@ func readRootFiles() *rootFiles {
 		f.paths[dir] = f.readDir(dir)
 	}
 	for _, name := range bundles {
-		if f.paths[name] = f.readFile(name); f.paths[name] != nil {
+		data, err := f.readFile(name)
+		if err != nil {
+			f.paths[name] = err
 			continue
 		}
-		if bundle := f.contents[len(f.contents)-1]; len(bundle) == 0 { // as after a write to a full disk
+		f.paths[name] = checkComplete(name, data)
+		if len(data) == 0 { // unlike a single root, the bundle is never emptied on purpose
 			f.paths[name] = fmt.Errorf("%s is empty", name)
 		}
 		break
@@ -108,25 +113,33 @@ func (f *rootFiles) readDir(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		name := filepath.Join(dir, e.Name())
-		if err := f.readFile(name); !errors.Is(err, fs.ErrNotExist) { // a root that was removed may leave a link behind
-			f.paths[name] = err
+		if data, err := f.readFile(name); !errors.Is(err, fs.ErrNotExist) { // a root that was removed may leave a link behind
+			f.paths[name] = cmp.Or(err, checkComplete(name, data))
 		}
 	}
 	return err
 }
 
-func (f *rootFiles) readFile(name string) error {
+func (f *rootFiles) readFile(name string) ([]byte, error) {
 	info, err := os.Stat(name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return fmt.Errorf("%s is not a regular file", name)
+		return nil, fmt.Errorf("%s is not a regular file", name)
 	}
 	data, err := os.ReadFile(name)
 	f.modes = append(f.modes, info.Mode())
 	f.contents = append(f.contents, data)
-	return err
+	return data, err
+}
+
+// checkComplete returns an error if a file ends inside a certificate, as it does after a write to a full disk.
+func checkComplete(name string, data []byte) error {
+	if bytes.LastIndex(data, []byte("-----BEGIN CERTIFICATE-----")) > bytes.LastIndex(data, []byte("-----END CERTIFICATE-----")) {
+		return fmt.Errorf("%s ends in the middle of a certificate", name)
+	}
+	return nil
 }
 
 // use makes these the roots of the process. It needs the lock of systemRoots.

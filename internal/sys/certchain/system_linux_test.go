@@ -32,7 +32,11 @@ func TestTheSystemsRootsChangeOnlyAtAReload(t *testing.T) {
 		{"its mode", func() error { return os.Chmod(company, 0o644) }, [][]byte{a, b}, false},
 		{"no bundle", func() error { return os.Remove(bundle) }, [][]byte{a, b}, true},
 		{"an empty bundle", func() error { return os.WriteFile(bundle, nil, 0o600) }, [][]byte{a, b}, true},
-		{"the bundle again", func() error { return os.WriteFile(bundle, a, 0o600) }, [][]byte{a, b}, false},
+		{"a cut bundle", func() error { return os.WriteFile(bundle, slices.Concat(b, a[:len(a)/2]), 0o600) }, [][]byte{a, b}, true},
+		{"the bundle again", func() error { return os.WriteFile(bundle, bytes.TrimSpace(a), 0o600) }, [][]byte{a, b}, false},
+		{"a cut root", func() error { return os.WriteFile(company, b[:len(b)-3], 0o600) }, [][]byte{a, b}, true},
+		{"the root is emptied", func() error { return os.WriteFile(company, nil, 0o600) }, [][]byte{a}, false},
+		{"the root again", func() error { return os.WriteFile(company, b, 0o600) }, [][]byte{a, b}, false},
 		{"the root is removed", func() error { return os.Remove(company) }, [][]byte{a}, false},
 		{"no directory", func() error { return os.RemoveAll(dir) }, [][]byte{a}, true},
 	} {
