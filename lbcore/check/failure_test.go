@@ -15,7 +15,6 @@ func TestFailuresOfRealChecksHaveKinds(t *testing.T) {
 	plain, secure, closed := httptest.NewServer(unavailable), httptest.NewTLSServer(unavailable), httptest.NewServer(nil)
 	defer plain.Close()
 	defer secure.Close()
-	closed.Close()
 	ctx, giveUp := context.WithCancelCause(t.Context())
 	defer giveUp(nil)
 	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -23,6 +22,7 @@ func TestFailuresOfRealChecksHaveKinds(t *testing.T) {
 		<-r.Context().Done()
 	}))
 	defer silent.Close()
+	closed.Close() // only now, or another of these servers could get its port
 	tooLate := &tls.Config{Time: func() time.Time { return secure.Certificate().NotAfter.Add(time.Hour) }}
 	for _, tc := range []struct {
 		server *httptest.Server

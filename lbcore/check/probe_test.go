@@ -134,12 +134,7 @@ func raw(t *testing.T, answer string, hold bool) netip.AddrPort {
 }
 
 func TestWhatIsNotWellIsSaidInWords(t *testing.T) {
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	nobody := addrOf(closed.Addr())
-	closed.Close()
+	nobody := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), testenv.FreePort(t))
 	const ok = "HTTP/1.1 200 OK\r\n"
 	get := Question{Kind: HTTP}
 	for _, tc := range []struct {
