@@ -56,7 +56,7 @@ func ReloadSystemRoots(log *slog.Logger) {
 	}
 	files := readRootFiles()
 	for path, before := range systemRoots.paths {
-		if err := files.paths[path]; before == nil && err != nil {
+		if err := files.paths[path]; damageOf(err) > damageOf(before) {
 			log.Error("the system's root certificates were not read again; the former ones stay in use", "err", err)
 			return
 		}
@@ -134,10 +134,23 @@ func (f *rootFiles) readFile(name string) ([]byte, error) {
 	return data, err
 }
 
+var errCut = errors.New("ends in the middle of a certificate")
+
+// damageOf ranks the result of reading a path by how much of it is lost: nothing, its end, or everything.
+func damageOf(err error) int {
+	switch {
+	case err == nil:
+		return 0
+	case errors.Is(err, errCut):
+		return 1
+	}
+	return 2
+}
+
 // checkComplete returns an error if a file ends inside a certificate, as it does after a write to a full disk.
 func checkComplete(name string, data []byte) error {
 	if bytes.LastIndex(data, []byte("-----BEGIN CERTIFICATE-----")) > bytes.LastIndex(data, []byte("-----END CERTIFICATE-----")) {
-		return fmt.Errorf("%s ends in the middle of a certificate", name)
+		return fmt.Errorf("%s %w", name, errCut)
 	}
 	return nil
 }

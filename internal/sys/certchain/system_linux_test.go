@@ -26,6 +26,8 @@ func TestTheSystemsRootsChangeOnlyAtAReload(t *testing.T) {
 		want  [][]byte
 		fails bool
 	}{
+		{"a bundle that is cut from the start", func() error { return os.WriteFile(bundle, slices.Concat(b, a[:99]), 0o600) }, [][]byte{b}, false},
+		{"it is emptied", func() error { return os.WriteFile(bundle, nil, 0o600) }, [][]byte{b}, true},
 		{"a bundle", func() error { return os.WriteFile(bundle, a, 0o600) }, [][]byte{a}, false},
 		{"another root", func() error { return os.WriteFile(company, b, 0o600) }, [][]byte{a, b}, false},
 		{"its link", func() error { return os.Symlink(company, link) }, [][]byte{a, b}, false},
