@@ -21,6 +21,7 @@ var Releases = []string{
 	"aa68c477", // version 1.2
 	"62486b9a", // version 1.3
 	"5e88a7fb", // version 1.4
+	"3c14a866", // version 1.5
 }
 
 // Last returns the newest release.
