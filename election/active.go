@@ -6,16 +6,14 @@ import (
 
 // activeState holds the timers and flags that are used in state Active.
 type activeState struct {
-	countedTakeover time.Time     // Machine.since when the backoff last grew; avoids counting twice
-	lastPause       time.Duration // length of the last process pause in the current state
-	pauseCheckFrom  time.Time     // when the latest check for a takeover during a pause began (rule E14)
-	pauseCheckBy    time.Time     // when the pause check times out; zero if none is running
-	betterSince     time.Time     // when a better peer appeared (preemptReason); zero if there is none
-	outrankedSince  time.Time     // when an urgentSuccessor appeared; zero if there is none
-	defended        time.Time     // when the VIP was last announced in defence against a foreign host
-	forced          bool          // this node got the VIP by a forced handover; see Machine.Forced
-	healedAt        time.Time     // when this node last began to forward to the loser of a split brain
-	standInUntil    time.Time     // when to resume a shutdown that took the VIP back (standIn), or zero
+	pauseCheckFrom time.Time  // when the latest check for a takeover during a pause began (rule E14)
+	pauseCheckBy   time.Time  // when the pause check times out; zero if none is running
+	betterSince    time.Time  // when a better peer appeared (preemptReason); zero if there is none
+	grace          graceTimer // delays the move to an urgentSuccessor
+	defended       time.Time  // when the VIP was last announced in defence against a foreign host
+	forced         bool       // this node got the VIP by a forced handover; see Machine.Forced
+	healedAt       time.Time  // when this node last began to forward to the loser of a split brain
+	standInUntil   time.Time  // when to resume a shutdown that took the VIP back (standIn), or zero
 
 	retry    handoverPlan // the handover that failed and will be tried again
 	retryDue time.Time    // when to try it again; zero if no retry is scheduled
@@ -24,7 +22,6 @@ type activeState struct {
 // advertInActive handles an advert from p while this node is active. The second argument is a copy of p from before the
 // advert. Any step may take this node out of Active, so each later step checks the state again.
 func (m *Machine) advertInActive(p *peer, was peer) {
-	m.noteNeedlessTakeover(p, was)
 	p.mayHaveHeld = p.mayHold()
 	newClaim := p.claiming() && (!was.claiming() || was.Group.Epoch != p.Group.Epoch)
 	switch {
@@ -55,29 +52,23 @@ func (m *Machine) advertInActive(p *peer, was peer) {
 // immediately, or at graceEnd if that is set. For any other better peer, considerYield only starts the hold-down timer.
 func (m *Machine) considerYield() {
 	if p := m.urgentSuccessor(); p != nil {
-		m.active.outrankedSince = earliest(m.active.outrankedSince, m.now)
+		m.active.grace.outranked(m.now)
 		if m.graceEnd().IsZero() {
 			m.yieldUrgently(p)
 		}
 		return
 	}
-	m.active.outrankedSince = time.Time{}
+	if m.grace > 0 {
+		m.active.grace.faultShared()
+	} else {
+		m.active.grace.recovered(m.now)
+	}
 	switch {
 	case m.preemptReason() == 0:
 		m.active.betterSince = time.Time{}
 	case m.active.betterSince.IsZero():
 		m.active.betterSince = m.now
 	}
-}
-
-// graceEnd returns the end of the grace period during which this active keeps the VIP despite a fitter peer; see
-// ProvisionalFitness. It returns zero if no grace period is running.
-func (m *Machine) graceEnd() time.Time {
-	since := m.active.outrankedSince
-	if since.IsZero() || !m.fit() || m.due(since.Add(m.grace)) {
-		return time.Time{}
-	}
-	return since.Add(m.grace)
 }
 
 // urgentSuccessor returns the best candidate if it should take over without a hold-down, and otherwise nil. It should
@@ -122,10 +113,11 @@ func (m *Machine) yieldUrgently(p *peer) {
 // always counts; a higher priority counts only with Config.Preempt (rules E9 and E10).
 func (m *Machine) preemptReason() Why {
 	p := m.plannedSuccessor()
+	preempts := m.cfg.Preempt && !m.damper.delaysPreemption(m.now)
 	switch {
 	case p == nil || p.unreachable:
 	case p.Node == m.failedSuccessor:
-	case m.cfg.Preempt && p.rank().compareMerit(m.rank()) > 0 && m.unsuited[p.Node] == "":
+	case preempts && p.rank().compareMerit(m.rank()) > 0 && m.unsuited[p.Node] == "":
 		return WhyPreempted
 	case p.rank().bucket > m.rank().bucket:
 		return WhyFitter

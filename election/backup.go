@@ -61,8 +61,11 @@ func (m *Machine) advertInBackup(p *peer, was peer) {
 	if m.pending != noRequest && (taken || outbid) {
 		m.withdraw(Reason{Why: WhyWithdrawn, Node: p.Node})
 	}
-	keepsVIP := m.keptFor != 0 && m.state == Backup
-	if keepsVIP && p.active() && !m.awaitsChannel(p) {
+	switch keepsVIP := m.keptFor != 0 && m.state == Backup; {
+	case !keepsVIP || !p.active():
+	case m.keptFor == WhyNotUseful:
+		m.drainIfReachable(p)
+	case !m.awaitsChannel(p):
 		m.loseTo(p) // p took over while this node was restarting or isolated (rules E11 and E12)
 	}
 }

@@ -167,7 +167,7 @@ func (m *Machine) turnAt(w wait) time.Time {
 // This saves connections. Both the draining peer and the failed active's host may still have some, but a new active can
 // forward to only one node. Only the draining peer can save both sets: it serves its own, and forwards the others.
 func (m *Machine) afterDrainer(w wait) time.Time {
-	until := w.until
+	until := later(w.until, m.formerActivesUntil())
 	if m.keptFor == WhyIsolated { // this node was the last active, so the draining peer lets it go first
 		return until
 	}

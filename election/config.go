@@ -88,6 +88,10 @@ type Config struct {
 	// interval, because its usual delays are not known yet (rule E13). The maximum is 1 min, and the default 5 s. With
 	// a negative value, no active counts as new.
 	NewFor time.Duration
+	// PauseTime is how long the caller keeps forwarding packets to a node that does not answer. For that time, an
+	// active that clients cannot reach keeps its connections (rule E6), and a third node avoids a takeover that would
+	// break some. The maximum is 1 min. The default, 0, is for a caller that does not forward.
+	PauseTime time.Duration
 }
 
 // withDefaults returns c with defaults in place of zero values.
@@ -147,6 +151,7 @@ func (c Config) check() error {
 		{"DrainDeadline", c.DrainDeadline, 10 * time.Millisecond, maxDrainDeadline},
 		{"DrainLinger", c.DrainLinger, time.Millisecond, time.Minute},
 		{"NewFor", max(c.NewFor, 0), 0, time.Minute},
+		{"PauseTime", c.PauseTime, 0, time.Minute},
 	} {
 		if d.value < d.min || d.value > d.max {
 			fault("%s %v: want %v to %v", d.field, d.value, d.min, d.max)
@@ -165,6 +170,7 @@ func (m *Machine) configure(ev Configured) {
 	cfg.Preempt = ev.Preempt
 	cfg.DrainDeadline = ev.DrainDeadline
 	cfg.RestInterval = ev.RestInterval
+	cfg.PauseTime = ev.PauseTime
 	if cfg.check() == nil {
 		m.cfg = cfg
 	}

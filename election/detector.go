@@ -11,7 +11,7 @@ import "time"
 // Its lateness is not known yet, so its dead interval is at least 1 to 2 s (newDeadInterval). Queries still begin at
 // the usual time, and rule E7 still shortens the wait.
 //
-// The wait also grows after a needless takeover (takeoverBackoff), and restarts after a stall of this node
+// The wait also grows after needless takeovers (rule E20), and restarts after a stall of this node
 // (claimTimer.overslept).
 
 // detector is the failure detector for one peer. It decides when to query the peer, and when to consider it dead. It
@@ -56,11 +56,10 @@ type hostWatch struct {
 
 // tolerance holds adjustments to a peer's dead interval. The zero value makes none.
 type tolerance struct {
-	newFor    time.Duration // how long a newly heard peer gets a longer dead interval; see Config.NewFor
-	atLeast   time.Duration // lower bound of the dead interval
-	doublings int           // how often to double the dead interval, up to jitterLimit; see takeoverBackoff
-	atMost    time.Duration // upper bound of the dead interval; 0 for none
-	asksHost  bool          // shorten the wait if the peer's kernel does not answer either (rule E19)
+	newFor   time.Duration // how long a newly heard peer gets a longer dead interval; see Config.NewFor
+	atLeast  time.Duration // lower bound of the dead interval
+	atMost   time.Duration // upper bound of the dead interval; 0 for none
+	asksHost bool          // shorten the wait if the peer's kernel does not answer either (rule E19)
 }
 
 // moment is the time at which a message is processed, and whether this node has just woken up late. After a late
@@ -122,11 +121,9 @@ func (d *detector) beginWait(now time.Time, t tolerance) {
 // tolerated computes the peer's dead interval from the given lateness, and applies the adjustments in t.
 func (d *detector) tolerated(now time.Time, late time.Duration, t tolerance) time.Duration {
 	wait := max(deadInterval(d.interval, late), t.atLeast)
-	longest := jitterLimit(d.interval)
 	if now.Sub(d.steadySince) < t.newFor {
-		wait = max(wait, min(longest, newDeadInterval))
+		wait = max(wait, min(jitterLimit(d.interval), newDeadInterval))
 	}
-	wait = max(wait, min(wait<<t.doublings, longest))
 	if t.atMost > 0 {
 		wait = min(wait, t.atMost)
 	}

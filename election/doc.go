@@ -132,6 +132,7 @@
 //	E17  majority     majority.go      a lease from a majority prevents split brain
 //	E18  bar          barred.go        the cluster gives way to a rightful outside owner
 //	E19  host         detector.go      the active's kernel tells overload from power loss
+//	E20  damping      damping.go       failover slows down while stalls keep causing needless claims
 //
 // The handover protocol is described in handover.go, and the shutdown in shutdown.go.
 package election

@@ -120,8 +120,8 @@ type Fitness struct{ Value uint8 }
 
 // ProvisionalFitness is a [Fitness] that is reduced by a fault which may soon pass, or soon affect the peers as well.
 // An active that drops to Config.LastResort or below normally hands over immediately. With this event, it waits until a
-// peer has been fitter without interruption for the Grace period (rule E15). With a zero Grace, the event equals
-// Fitness.
+// peer has been fitter without interruption for the Grace period (rule E15). The third fault in quick succession that
+// no peer shares gets no grace. With a zero Grace, the event equals Fitness.
 type ProvisionalFitness struct {
 	Value uint8
 	Grace time.Duration
@@ -157,6 +157,7 @@ type Configured struct {
 	Preempt       bool
 	DrainDeadline time.Duration
 	RestInterval  time.Duration
+	PauseTime     time.Duration
 }
 
 func (Configured) event()     {}

@@ -44,7 +44,7 @@ func (m *Machine) starved() bool {
 
 // paused handles a report that this process was frozen for the duration d. What it knows of the peers may now be stale.
 func (m *Machine) paused(d time.Duration) {
-	m.active.lastPause = d
+	m.damper.stalled(m.now, d)
 	m.overslept = false // the pause explains the late wake-up, so do not handle that twice
 	m.segment.firstSolicit = time.Time{}
 	m.segment.receivedAt = time.Time{}
@@ -138,6 +138,18 @@ func (m *Machine) pauseQueryAt() time.Time {
 // failure breaks no connections. When the isolation ends, it claims again as a backup would, or gives up the VIP if a
 // peer has taken over. Peers that were cut off too let it claim first (lastActiveUntil), so a stall of the switch does
 // not move the VIP.
+
+// handleIsolated records whether any host is heard on the segment. A short isolation counts as a stall (rule E20).
+func (m *Machine) handleIsolated(ev Isolated) {
+	switch s := &m.segment; {
+	case ev.Yes && !s.hearsNobody:
+		s.cutOffAt = m.now
+	case !ev.Yes && s.hearsNobody:
+		m.damper.stalled(m.now, m.now.Sub(s.cutOffAt))
+	}
+	m.segment.hearsNobody = ev.Yes
+	m.updateIsolation()
+}
 
 // updateIsolation recomputes whether this node is isolated, and reacts if that has changed. The lack of a majority of
 // voters counts as isolation (rule E17).

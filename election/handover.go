@@ -85,7 +85,7 @@ const MaxText = 200
 type Message struct {
 	Kind  MessageKind
 	Nonce uint64        // ties together the messages of one handover, or an Ask and its Answer; never 0
-	Epoch uint64        // Offer: the epoch of the sender's claim
+	Epoch uint64        // Offer: the epoch of the sender's claim; Drained: the highest one that it knows, or 0
 	For   time.Duration // Offer: how long the drain may last; Ready: how long the sender waits for Take
 	Left  int           // Drained: the number of connections that were cut
 	Lossy bool          // Answer: the move broke existing connections

@@ -387,7 +387,8 @@ func (m *Machine) endDrain() {
 	out := m.outgoing
 	m.endOutgoing(true)
 	if out.phase == outDraining {
-		m.sendMessage(out.node, out.boot, Message{Kind: MsgDrained, Nonce: out.nonce, Left: max(0, out.left)})
+		drained := Message{Kind: MsgDrained, Nonce: out.nonce, Epoch: m.epoch, Left: max(0, out.left)}
+		m.sendMessage(out.node, out.boot, drained)
 	}
 	m.fence()
 	m.forgetRequest()

@@ -173,19 +173,26 @@ func TestE6ANodeThatDrainsMovesTheVIPOnlyFromAnActiveThatHearsNoStation(t *testi
 }
 
 func TestHandoverTheTableGoesWithTheDrain(t *testing.T) {
+	drained := func(epoch uint64) Said {
+		ev := said(MsgDrained, 7)
+		ev.Message.Epoch = epoch
+		return ev
+	}
 	for name, ev := range map[string]Event{
-		"the drained one says so":           said(MsgDrained, 7),
-		"it is a backup":                    from("b", 2, backupAdvert()),
-		"it was started anew":               Heard{Node: "b", Boot: 2, Addr: testConfig().Addr.Next(), Interval: 20 * time.Millisecond, Group: GroupAdvert{Name: "vip", State: Draining, Priority: 100, Fitness: 255}},
-		"this one releases the VIP":         Serving{OK: false, Reason: "died"},
-		"nothing: it is still there":        nil,
-		"the drained one says: another's":   said(MsgDrained, 8),
-		"the drained one refuses something": said(MsgRefuse, 7),
+		"the drained one says so":                  drained(2),
+		"an older version says so":                 drained(0),
+		"the drained one says: an earlier drain's": drained(1),
+		"it is a backup":                           from("b", 2, backupAdvert()),
+		"it was started anew":                      Heard{Node: "b", Boot: 2, Addr: testConfig().Addr.Next(), Interval: 20 * time.Millisecond, Group: GroupAdvert{Name: "vip", State: Draining, Priority: 100, Fitness: 255}},
+		"this one releases the VIP":                Serving{OK: false, Reason: "died"},
+		"nothing: it is still there":               nil,
+		"the drained one says: another's":          Said{Node: "b", Boot: 1, Message: Message{Kind: MsgDrained, Nonce: 8}},
+		"the drained one refuses something":        said(MsgRefuse, 7),
 	} {
 		m, want := newForwarder(t), true
 		var acts []Action
 		switch {
-		case ev == nil, strings.HasSuffix(name, "another's"), strings.HasSuffix(name, "something"):
+		case ev == nil, strings.HasSuffix(name, "'s"), strings.HasSuffix(name, "something"):
 			want = false
 		}
 		if ev != nil {

@@ -30,7 +30,7 @@ type Machine struct {
 	expected  time.Time // when the caller should wake up: deadline, but not before the last Step or Tick
 	overslept bool      // the caller woke up so late that adverts may have been missed; Tick clears it
 	late      recentMax // the longest recent delay of the caller's wake-ups
-	backoff   takeoverBackoff
+	damper    damper
 
 	starvation starvation
 
@@ -41,8 +41,8 @@ type Machine struct {
 
 	// fenced is true between a Fence action and the next Unfence.
 	fenced bool
-	// keptFor says why the VIP is still on this host, fenced, although the node is not active: WhyIsolated or
-	// WhyAdopted. It is 0 if no VIP is kept in this way.
+	// keptFor says why the VIP is still on this host, fenced, although the node is not active: WhyIsolated,
+	// WhyNotUseful or WhyAdopted. It is 0 if no VIP is kept in this way.
 	keptFor Why
 	// voluntary is true if the previous active handed the VIP over, or yielded while it was still fit. A node that
 	// becomes active in this way observes a hold-down; see heldUntil.
@@ -86,7 +86,7 @@ func New(cfg Config, now time.Time) (*Machine, error) {
 		cfg: cfg, now: now, since: now, deadline: now,
 		ability: ability{fitness: 255, serving: true}, mustProbe: true,
 		timer: newClaimTimer(now, cfg.AdvertInterval), vacancy: vacancy{reason: Reason{Why: WhyNoActive}},
-		forwarding: newForwarding(), majority: newMajority(cfg, now),
+		forwarding: newForwarding(), majority: newMajority(cfg, now), damper: damper{interval: cfg.AdvertInterval},
 	}, nil
 }
 
@@ -146,8 +146,7 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 	case Stations:
 		m.handleStations(ev)
 	case Isolated:
-		m.segment.hearsNobody = ev.Yes
-		m.updateIsolation()
+		m.handleIsolated(ev)
 	case Address:
 		m.segment.noAddress = !ev.Addr.IsValid()
 		if !m.segment.noAddress {

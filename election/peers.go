@@ -18,6 +18,10 @@ type peer struct {
 	complained  complaintRecord // the peer's complaints that this node is unreachable on the segment
 	unreachable bool            // the peer yielded because clients could not reach it, and has not recovered
 
+	hasVIP      bool      // the peer may have the VIP, and so connections; see trackVIP
+	backupSince time.Time // when the peer was last heard as anything but an idle backup
+	readyAt     time.Time // when the peer was last heard as the holder or as a candidate
+
 	mayHaveHeld bool      // the VIP may be on the peer too, so announce again when the peer releases it
 	contested   time.Time // when this node last answered the peer's advert as the winner of a split brain
 }
@@ -30,8 +34,18 @@ func (m *Machine) record(p *peer, h Heard, via Path) {
 		p.wire = wireWatch{}
 		p.complained = complaintRecord{}
 		p.unreachable = false
+		p.hasVIP = false
+	} else {
+		m.noteSilence(p)
 	}
+	m.trackVIP(p, h.Group)
 	p.Heard = h
+	if p.active() {
+		m.noteActive(p.Node, h.Group.Epoch)
+	}
+	if p.holds() || p.candidate() {
+		p.readyAt = m.now
+	}
 	p.grade = m.grade(h.Group.Fitness)
 	p.unreachable = p.unreachable && h.Group.Wire != WireAnswers && !p.active()
 	h.Late = max(h.Late, m.late.longest(m.now)) // this node's own scheduling delays also extend the dead interval
@@ -46,9 +60,9 @@ func (m *Machine) toleranceOf(p *peer) tolerance {
 	}
 	// Rule E19 needs a neighbour. Only a neighbour's reply tells a silent kernel on p from a reception fault here.
 	asksHost := p.active() && m.segment.hasNeighbour
-	t := tolerance{newFor: m.cfg.NewFor, doublings: m.backoff.level(m.now), asksHost: asksHost}
+	t := tolerance{newFor: m.cfg.NewFor, atLeast: m.Damping().Wait, asksHost: asksHost}
 	if m.outrankedBy(p) {
-		t.atLeast = lastResortDeadInterval
+		t.atLeast = max(t.atLeast, lastResortDeadInterval)
 	} else if m.hasVoters() { // cap the wait: a slow but live active keeps the VIP by its lease (rule E17)
 		t.atMost = max(m.majority.lease, baseDeadInterval(p.Interval))
 	}

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// maxOutstandingQueries is the number of recent queries whose answers are accepted. At two queries per advert
-	// interval, it covers two base dead intervals.
-	maxOutstandingQueries = 16
+	// MaxAnswerAge is how long after a [Query] its answers count. An answer that a full or stalled network has delayed
+	// still shows that the path works.
+	MaxAnswerAge = 5 * time.Second
 
 	// minRound is the minimum wait for an answer from a peer whose process is reported to have exited (rule E7). An
 	// idle peer on an idle network answers in a twentieth of this time.
@@ -28,14 +28,16 @@ type sentQuery struct {
 	at    time.Time
 }
 
+func (q sentQuery) expired(now time.Time) bool { return now.Sub(q.at) > MaxAnswerAge }
+
 // queryState tracks the queries that this node has sent.
 type queryState struct {
-	sent     [maxOutstandingQueries]sentQuery // ring buffer of the latest queries
-	count    uint64                           // the number of nonces generated so far
-	round    int                              // Query.Round of the latest round
-	askedAt  time.Time                        // when the latest round was sent
-	askedAll time.Time                        // when a round was last sent over all paths
-	polledAt time.Time                        // when pollPeers last queried all balancers
+	sent     []sentQuery // the queries of the last MaxAnswerAge, oldest first
+	count    uint64      // the number of nonces generated so far
+	round    int         // Query.Round of the latest round
+	askedAt  time.Time   // when the latest round was sent
+	askedAll time.Time   // when a round was last sent over all paths
+	polledAt time.Time   // when pollPeers last queried all balancers
 }
 
 // sendRound sends the next numbered round of queries over the given paths. It queries p, or all peers if p is nil.
@@ -48,12 +50,14 @@ func (m *Machine) sendRound(p *peer, via Path) {
 // sendQuery gives q a new nonce, records it, and sends it to p, or to all peers if p is nil.
 func (m *Machine) sendQuery(p *peer, q Query) {
 	q.Nonce = m.nonce()
-	a := sentQuery{nonce: q.Nonce, at: m.now}
 	if p != nil {
 		q.Node = p.Node
 		q.Addr = p.Addr
 	}
-	m.queries.sent[m.queries.count%maxOutstandingQueries] = a
+	for len(m.queries.sent) > 0 && m.queries.sent[0].expired(m.now) {
+		m.queries.sent = m.queries.sent[1:]
+	}
+	m.queries.sent = append(m.queries.sent, sentQuery{nonce: q.Nonce, at: m.now})
 	m.do(q)
 }
 
@@ -82,7 +86,7 @@ func (m *Machine) handleQueryAnswer(ev Answered) {
 		}
 		// A query on the segment may first wait for ARP resolution, so it is not used to measure the round-trip time.
 		if ev.Path == PathWire {
-			p.wire.answer(m.cfg.AdvertInterval)
+			m.answeredOnSegment(p)
 		} else {
 			p.detector.answered(m.now, q.at)
 		}
@@ -93,9 +97,10 @@ func (m *Machine) handleQueryAnswer(ev Answered) {
 	}
 }
 
+// outstanding returns the query with this nonce, or nil if there is none or it is too old.
 func (m *Machine) outstanding(nonce uint64) *sentQuery {
-	for i := range m.queries.sent {
-		if m.queries.sent[i].nonce == nonce && nonce != 0 {
+	for i, q := range slices.Backward(m.queries.sent) {
+		if q.nonce == nonce && !q.expired(m.now) {
 			return &m.queries.sent[i]
 		}
 	}

@@ -12,6 +12,7 @@ type segmentState struct {
 	nextSolicit  time.Time // when the next Solicit may be sent
 	receivedAt   time.Time // when a frame last proved that this node can receive
 	hearsNobody  bool      // the caller reports that no host answers on the segment; see Isolated
+	cutOffAt     time.Time // when hearsNobody was last set
 	noAddress    bool      // this node has no address of its own at which peers could reach it
 	isolated     bool      // hearsNobody or noAddress is set, or this node lacks a majority of voters
 	hearingKnown bool      // the caller has sent a Hearing event, which enables querySegment
@@ -27,8 +28,8 @@ type segmentState struct {
 // active advertises (Hearing.beats).
 //
 // The active then tests its own neighbours for a quarter of UsefulAfter, and yields if its connectivity is still worse.
-// The backup with the best connectivity takes over, regardless of rank. There is no drain, because packets cannot be
-// forwarded to an unreachable node.
+// The backup with the best connectivity takes over, regardless of rank. The fault may only be a stall, so the old active
+// keeps the VIP, fenced, for Config.PauseTime. It drains if it reaches the new active on the segment by then.
 //
 // Comparing the two nodes' connectivity prevents false alarms. A backup that can only send or only receive cannot cause
 // a move. Neither can a fault or a firewall that only separates the two nodes. If the VIP is on no segment, the caller
@@ -52,10 +53,14 @@ type wireWatch struct {
 	firstSolicit time.Time // when the neighbours were first solicited since the peer stopped answering
 }
 
-// answer records an answer on the segment. It forgets earlier unanswered queries, and returns to the normal query rate.
-func (watch *wireWatch) answer(interval time.Duration) {
-	next := watch.asked.Add(UsefulAfter(interval) / queriesPerPeriod)
-	*watch = wireWatch{answers: true, asked: watch.asked, next: next}
+// answeredOnSegment records p's answer on the segment. It forgets earlier unanswered queries, and returns to the normal
+// query rate.
+func (m *Machine) answeredOnSegment(p *peer) {
+	every := UsefulAfter(m.cfg.AdvertInterval) / queriesPerPeriod
+	if silence := p.wire.silentFor(m.now); silence >= every {
+		m.damper.stalled(m.now, silence)
+	}
+	p.wire = wireWatch{answers: true, asked: p.wire.asked, next: p.wire.asked.Add(every)}
 }
 
 // silentFor returns how long the peer has left queries on the segment unanswered.
@@ -139,7 +144,7 @@ func (m *Machine) solicitForWire(p *peer) {
 // begin after three quarters of UsefulAfter, because the active spends the last quarter verifying them.
 func (m *Machine) complains(p *peer) bool {
 	period := UsefulAfter(m.cfg.AdvertInterval)
-	silent := p.wire.silentFor(m.now) >= period-period/queriesPerPeriod
+	silent := p.wire.silentFor(m.now) >= max(period-period/queriesPerPeriod, m.Damping().Wait)
 	othersAnswer := !p.wire.firstSolicit.IsZero() && !m.segment.receivedAt.Before(p.wire.firstSolicit)
 	return silent && othersAnswer && m.segment.hearing.beats(p.Group.Hearing)
 }
@@ -252,7 +257,33 @@ func (m *Machine) handleComplaint(ev Complained) {
 		m.solicitNeighbours()
 	case !held.After(m.now):
 		detail := "silent on the wire for " + ev.For.String()
-		m.becomeDraining(Reason{Why: WhyNotUseful, Node: p.Node, Detail: detail}, Backup)
+		m.yieldUnreachable(Reason{Why: WhyNotUseful, Node: p.Node, Detail: detail})
+	}
+}
+
+// yieldUnreachable lets a peer take over from this active, which clients cannot reach. The VIP stays on this host if a
+// drain may still save its connections.
+func (m *Machine) yieldUnreachable(why Reason) {
+	if m.cfg.PauseTime == 0 || m.shuttingDown || !m.canDrainTo(why.Node) {
+		m.becomeDraining(why, Backup)
+		return
+	}
+	for _, p := range m.peers {
+		p.wire = wireWatch{}
+	}
+	m.fence()
+	m.keptFor = WhyNotUseful
+	m.become(Draining, why)
+	m.yieldAsBackup()
+}
+
+// drainIfReachable handles an advert of the active p while this node keeps the VIP after yieldUnreachable.
+func (m *Machine) drainIfReachable(p *peer) {
+	switch {
+	case p.wire.answers:
+		m.loseTo(p)
+	case m.now.Sub(m.since) > m.cfg.PauseTime:
+		m.becomeDraining(m.reason, Backup)
 	}
 }
 

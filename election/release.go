@@ -35,7 +35,7 @@ func (m *Machine) released(ev Released) {
 	case ev.Err != nil:
 		m.releaseFailed(ev.Err.Error())
 	case m.state == Draining:
-		m.releasedToBackup()
+		m.yieldAsBackup()
 	default:
 		m.fault.mustRelease = false
 		if m.fault.retryAt.IsZero() && !m.segment.isolated {
@@ -44,9 +44,9 @@ func (m *Machine) released(ev Released) {
 	}
 }
 
-// releasedToBackup returns to Backup after a successful Release. If a peer should take over, this node advertises
+// yieldAsBackup returns to Backup once the VIP is given up. If a peer should take over, this node advertises
 // priority 0 until a peer is active, or until it claims the VIP again itself.
-func (m *Machine) releasedToBackup() {
+func (m *Machine) yieldAsBackup() {
 	if m.reason.Why.yields() && m.peers.active(m.now) == nil {
 		m.adverts.yielding = true
 		m.adverts.repeats = yieldRepeats

@@ -294,29 +294,6 @@ func TestE13ABackupThatIsAlwaysLateClaimsInTheEnd(t *testing.T) {
 	t.Error("it never claims")
 }
 
-// The VIP is taken from an active that was only late. After that, both nodes wait longer for a while.
-func TestE13ATakeoverForNothingMakesTheNextOneSlower(t *testing.T) {
-	taker := newMachine(t, testConfig())
-	taker.Step(epochStart, from("b", 2, activeAdvert(1)))
-	at := tickUntil(t, taker, isClaim)
-	taker.Step(at, Claimed{Token: taker.token})
-	loser := newActive(t, testConfig())
-	loser.Step(loser.now, from("b", 2, backupAdvert()))
-	for name, m := range map[string]*Machine{"the one that took it": taker, "the one that lost it": loser} {
-		m.Step(m.now.Add(20*time.Millisecond), from("b", 2, activeAdvert(map[*Machine]uint64{taker: 1, loser: 9}[m])))
-		m.Step(m.now.Add(20*time.Millisecond), from("b", 2, activeAdvert(map[*Machine]uint64{taker: 1, loser: 9}[m])))
-		now := m.now
-		for _, tc := range []struct {
-			after time.Duration
-			want  int
-		}{{0, 1}, {backoffLifetime - time.Second, 1}, {backoffLifetime, 0}} {
-			if got := m.backoff.level(now.Add(tc.after)); got != tc.want {
-				t.Errorf("%s: after %v its patience is doubled %d times, want %d", name, tc.after, got, tc.want)
-			}
-		}
-	}
-}
-
 // A DHCP client takes the backup's address away for half a second, and then sets another one.
 func TestE12WithoutAnAddressNothingIsConcluded(t *testing.T) {
 	m := newMachine(t, testConfig())
@@ -434,7 +411,7 @@ func TestE13AfterANetworkFailureAnActiveHasNoHistory(t *testing.T) {
 	}
 	advert := func() Event { return from("b", 2, activeAdvert(1)) }
 	answer := func() Event {
-		return Answered{Heard: from("b", 2, activeAdvert(1)), Nonce: m.queries.sent[(m.queries.count-1)%maxOutstandingQueries].nonce, Path: PathRelay}
+		return Answered{Heard: from("b", 2, activeAdvert(1)), Nonce: m.queries.sent[max(0, len(m.queries.sent)-2)].nonce, Path: PathRelay}
 	}
 	claimsAfter := func() time.Duration {
 		silent, from := *m, m.now // what it would do: m itself goes on
@@ -682,7 +659,7 @@ func TestE7AnAnswerAfterAPauseDoesNotSlowLaterSignals(t *testing.T) {
 	active := from("b", 2, activeAdvert(1))
 	m.Step(m.now, active)
 	tickUntil(t, m, func(a Action) bool { _, ok := a.(Query); return ok })
-	answer := Answered{Heard: active, Nonce: m.queries.sent[m.queries.count%maxOutstandingQueries].nonce, Path: PathDirect}
+	answer := Answered{Heard: active, Nonce: m.queries.sent[len(m.queries.sent)-1].nonce, Path: PathDirect}
 	m.Step(m.now, answer)
 	m.Step(m.now, Serving{}) // so that it does not take over during the pause
 	pass := func(d time.Duration) {
@@ -692,7 +669,7 @@ func TestE7AnAnswerAfterAPauseDoesNotSlowLaterSignals(t *testing.T) {
 	}
 	pass(2500 * time.Millisecond)
 	m.sendRound(nil, AllPaths)
-	answer.Nonce = m.queries.sent[m.queries.count%maxOutstandingQueries].nonce
+	answer.Nonce = m.queries.sent[len(m.queries.sent)-1].nonce
 	pass(500 * time.Millisecond)
 	m.Step(m.now, Serving{OK: true})
 	m.Step(m.now, answer)

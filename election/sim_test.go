@@ -351,7 +351,7 @@ func (w *world) isCalm(k int) {
 		w.fail("nobody has group %d %v after all became calm", k, w.calmAfter())
 		return
 	}
-	if g := w.betterThan(owner); g != nil {
+	if g := w.betterThan(owner); g != nil && !owner.machine.damper.delaysPreemption(owner.machine.now) {
 		w.fail("%s is active, though %s is better", owner, g)
 	}
 	w.inv.groups[k].owner = owner

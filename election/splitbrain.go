@@ -41,7 +41,7 @@ func (m *Machine) loseTo(p *peer) {
 	if m.keptFor == WhyAdopted {
 		why.Why = WhyAdopted
 	}
-	if m.forwarding.lossy(p.Node) != "" || m.hasVoters() || m.incoming.isFromOther(p) {
+	if !m.canDrainTo(p.Node) || m.incoming.isFromOther(p) {
 		m.becomeDraining(why, Backup)
 		return
 	}
@@ -73,6 +73,11 @@ func (m *Machine) loseTo(p *peer) {
 	m.send()
 }
 
+// canDrainTo reports whether this node can keep its connections if the named peer takes over without a handover.
+func (m *Machine) canDrainTo(node string) bool {
+	return m.forwarding.lossy(node) == "" && !m.hasVoters()
+}
+
 // cannotForward returns why this active cannot forward packets to p, the loser of a split brain, or "" if it can.
 func (m *Machine) cannotForward(p *peer) string {
 	switch {
@@ -80,6 +85,8 @@ func (m *Machine) cannotForward(p *peer) string {
 		return m.forwarding.unable
 	case m.incoming.isFromOther(p):
 		return m.cfg.Node + " forwards to " + m.incoming.node
+	case p.Node != m.reason.Node && m.predecessorMayDrain():
+		return m.cfg.Node + " forwards to " + m.reason.Node
 	case m.outgoing.phase != outIdle:
 		return m.cfg.Node + " hands over to " + m.outgoing.node
 	}

@@ -138,7 +138,7 @@ func (m *Machine) become(to State, why Reason) {
 	m.active.betterSince = time.Time{}
 	m.active.pauseCheckBy = time.Time{}
 	m.active.standInUntil = time.Time{}
-	m.active.lastPause = 0
+	m.active.grace = graceTimer{}
 	m.voluntary = m.voluntary && to == Active
 	m.vacancy.unreachable = false
 }
@@ -182,6 +182,7 @@ func (m *Machine) becomeBackup(why Reason) {
 func (m *Machine) becomeActive() {
 	m.keptFor = 0
 	m.lastActive = ""
+	m.noteActive(m.cfg.Node, m.claimEpoch)
 	ending := m.handsOverForShutdown()
 	failed := m.outgoing
 	if failed.phase == outTransferring {

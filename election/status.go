@@ -59,6 +59,9 @@ type Peer struct {
 	// Useless is true if the peer yielded because clients could not reach it, and has not yet reported that its link to
 	// the segment works again (rule E6).
 	Useless bool
+	// HasVIP is true if the VIP may be on the peer's host, even if it is fenced there. The peer may then have
+	// connections, whose packets the active should forward to it.
+	HasVIP bool
 }
 
 // Status returns a snapshot as of the last Step or Tick.
@@ -127,6 +130,7 @@ func (m *Machine) describe(p *peer) Peer {
 		Hearing:    p.Group.Hearing,
 		Wire:       p.Group.Wire,
 		Useless:    p.unreachable,
+		HasVIP:     p.hasVIP,
 		LastResort: m.isLastResort(p.Group.Fitness),
 	}
 }

@@ -1,0 +1,78 @@
+package election
+
+import (
+	"testing"
+	"time"
+)
+
+// history plays stalls and claims to a damper.
+type history struct {
+	damper
+	now time.Time
+}
+
+func (h *history) wait(d time.Duration)  { h.now = h.now.Add(d) }
+func (h *history) stall(d time.Duration) { h.wait(d); h.stalled(h.now, d) }
+
+func (h *history) move(planned bool) {
+	h.sawActive(h.now, []string{"a", "b"}[h.epoch%2], h.epoch+1, planned)
+}
+
+// moveInStall lets a peer take over at the beginning of a silence, and two calm seconds follow.
+func (h *history) moveInStall(d time.Duration) {
+	h.move(false)
+	h.stall(d)
+	h.wait(2 * time.Second)
+}
+
+func TestE20OnlyRepeatedNeedlessClaimsSlowFailoverDown(t *testing.T) {
+	const short, long = 200 * time.Millisecond, 2 * time.Second
+	for _, tc := range []struct {
+		then  string // after one move in a short stall
+		play  func(*history)
+		wait  time.Duration
+		moves int
+	}{
+		{"nothing", func(*history) {}, 0, 0},
+		{"a stall without a move", func(h *history) { h.stall(long) }, 0, 0},
+		{"a move without a stall", func(h *history) { h.move(false) }, 0, 0},
+		{"a handover in a stall", func(h *history) { h.move(true); h.stall(short) }, 0, 0},
+		{"a move in an outage", func(h *history) { h.moveInStall(2 * long) }, 0, 0},
+		{"the same a minute later", func(h *history) { h.wait(time.Minute); h.moveInStall(short) }, 0, 0},
+		{"a move just after that stall", func(h *history) { h.wait(-long); h.move(false) }, 0, 0},
+		{"the same again", func(h *history) { h.moveInStall(short) }, 4 * short, 2},
+		{"a move that is heard after its stall", func(h *history) { h.stall(short); h.move(false) }, 4 * short, 2},
+		{"a move in a long stall", func(h *history) { h.moveInStall(long) }, 3 * time.Second, 2},
+		{"a second one, and calm", func(h *history) { h.moveInStall(long); h.wait(time.Minute) }, 0, 0},
+		{"a second one, and shorter stalls", func(h *history) {
+			h.moveInStall(long)
+			for range 10 {
+				h.wait(50 * time.Second)
+				h.stall(short)
+			}
+		}, 4 * short, 2},
+	} {
+		h := &history{damper{interval: DefaultAdvertInterval}, epochStart}
+		h.move(false)
+		h.moveInStall(short)
+		tc.play(h)
+		if got := h.damping(h.now); got.Wait != tc.wait || got.Moves != tc.moves {
+			t.Errorf("then %s: got %+v, want a wait of %v and %d moves", tc.then, got, tc.wait, tc.moves)
+		}
+	}
+}
+
+func TestE4AnAnswerCountsHoweverManyQueriesHaveFollowed(t *testing.T) {
+	for age, counts := range map[time.Duration]bool{MaxAnswerAge: true, MaxAnswerAge + 1: false} {
+		m := newActive(t, testConfig())
+		m.sendQuery(nil, Query{Via: AllPaths})
+		nonce := m.queries.sent[len(m.queries.sent)-1].nonce
+		for range 1000 {
+			m.sendQuery(nil, Query{Via: AllPaths})
+		}
+		m.Step(m.now.Add(age), Answered{Heard: from("z", 9, backupAdvert()), Nonce: nonce, Path: PathWire})
+		if got := m.peers.find("z") != nil; got != counts {
+			t.Errorf("an answer after %v counts: %v, want %v", age, got, counts)
+		}
+	}
+}
