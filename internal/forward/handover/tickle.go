@@ -7,8 +7,9 @@ import (
 	"github.com/tandem-lb/tandem/internal/forward/segment"
 )
 
-// DefaultTickleRate is how many connections Fire tickles per second. DefaultMaxCollected take less than two seconds.
-const DefaultTickleRate = 20_000
+// DefaultTickleRate is how many connections Fire tickles per second. With one segment and one reset each, that
+// just fits a line of 10 Mbit/s. A reset that a full line drops is not repeated, so its client would hang.
+const DefaultTickleRate = 10_000
 
 // tickleBurst is how many tickles go out at once. In most cases these are all.
 const tickleBurst = 256

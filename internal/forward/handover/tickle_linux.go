@@ -15,7 +15,7 @@ import (
 // TicklerConfig says where a Tickler sends, and how fast.
 type TicklerConfig struct {
 	Device string // the VIPs' interface, needed for clients with link-local addresses
-	Rate   int    // connections per second after the first 256; 0: 20,000, at most 1,000,000
+	Rate   int    // connections per second after the first 256; 0: see DefaultTickleRate; at most 1,000,000
 
 	// SYNOnly leaves out the bare ACK, unless this host refuses to send the SYN-ACK. This host's connection tracking takes
 	// a bare ACK for a new connection, and its firewall may then drop a client that reconnects from the same port.
@@ -35,6 +35,9 @@ type Tickler struct {
 func NewTickler(cfg TicklerConfig) (*Tickler, error) {
 	if cfg.Rate == 0 {
 		cfg.Rate = DefaultTickleRate
+		if !cfg.SYNOnly { // each client gets three segments, not two
+			cfg.Rate = DefaultTickleRate * 2 / 3
+		}
 	}
 	if cfg.Rate < 1 || cfg.Rate > 1_000_000 {
 		return nil, fmt.Errorf("handover: %d tickles in a second; 1 to 1,000,000 are allowed", cfg.Rate)
