@@ -50,6 +50,7 @@ func Of(c status.Cluster) []Trouble {
 		if !f.duplicateNames(name) {
 			f.election(name)
 		}
+		f.stalls(name)
 		f.votes(name)
 		f.subnets(name)
 		f.tiedGroups(name)

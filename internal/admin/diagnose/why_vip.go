@@ -64,6 +64,7 @@ func WhyVIP(entries []status.Entry, group, node string) (s status.Story, ok bool
 	if e.Reason == "handover" && slices.ContainsFunc(s.Events[is:], func(o status.Entry) bool { return o.Kind == timeline.KindCommand && o.To == "refused" }) {
 		s.Next = []string{"a command has failed after this change; 'tandem status' says whether anything is still wrong"}
 	}
+	s = withStalls(s, entries, e)
 	if pause, ok := pauseBehind(entries, e); ok {
 		s.Why += fmt.Sprintf(" The machine of %s, or its keeper, stood still for %s.", pause.Subject, pause.Detail)
 		if pause.Reason == timeline.ConnectionsLost {

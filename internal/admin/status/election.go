@@ -45,6 +45,7 @@ type Group struct {
 	OpenDrain  bool         `json:"open_drain,omitempty"` // nobody has ordered that drain, so it cuts no connection
 	Strays     bool         `json:"strays,omitempty"`     // while draining: clients still come here, since the network has not followed
 	Unvisited  bool         `json:"unvisited,omitempty"`  // it has taken the VIPs from a peer, and has served no HTTP request since
+	Damping    *Damping     `json:"damping,omitempty"`    // if failover is slowed down
 	Spread     *Spread      `json:"spread,omitempty"`     // if all balancers carry connections
 	Routes     *Routes      `json:"routes,omitempty"`     // what is announced to routers, if there are any
 	Forwards   []Forward    `json:"forwards,omitempty"`   // frontends whose packets go to backends without the proxy
@@ -97,6 +98,14 @@ func (g Group) Unfit() string {
 // Routed reports whether this node attracts clients by BGP even while it is not active. g may be nil.
 func (g *Group) Routed() bool {
 	return g != nil && g.Routes != nil && g.Routes.All && g.Routes.State == "announced"
+}
+
+// Damping says that a balancer has slowed its failover down, since stalls have caused needless claims of the VIPs.
+type Damping struct {
+	For     time.Duration `json:"for"`     // since the first of these claims
+	Moves   int           `json:"moves"`   // how many unplanned moves the balancer has seen in that time
+	Longest time.Duration `json:"longest"` // the longest stall in the last minute
+	Wait    time.Duration `json:"wait"`    // how long it now waits for a silent active
 }
 
 // Tickle counts connections that a node reports to its peers, and that its peers have reported. After a crash of the

@@ -215,6 +215,7 @@ func (p *Process) why(ctx context.Context, of, node string) (status.Story, error
 		story, err = changed(diagnose.WhyBalancer(cluster(), group, node, all))
 	default:
 		story, err = changed(diagnose.WhyVIP(all, group, ""))
+		story = diagnose.WithDamping(story, cluster(), group)
 		story = diagnose.WithVacancy(story, cluster(), group)
 		story = diagnose.WithPartner(story, cluster(), group)
 		story = diagnose.WithClients(story, cluster(), "")
