@@ -19,7 +19,9 @@
 //   - Watch. The keeper of the former active, or of the balancer that drains, has fallen silent or was restarted, while
 //     its proxy may serve on. The table stays until that host stops answering or says that it has no connections. Then its
 //     clients are told to reconnect. If the keeper comes back with connections, it drains them as after a handover.
-//   - Standby. A backup keeps a table towards the active, so that it is in force at the moment of a takeover.
+//     On a stalling network, the active also watches a silent backup, which may take over unheard.
+//   - Standby. A backup keeps a table towards the active, so that it is in force at the moment of a takeover. An active
+//     that is cut off opens one towards its likely successor, since it may take the VIPs back.
 //
 // In a pair, a connection that is not here is at the other balancer. With more, the table finds the owner by the
 // client's slot (package slots), and by pins for connections whose slot has moved. All other packets go to the table's

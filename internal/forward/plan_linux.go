@@ -41,6 +41,8 @@ type Input struct {
 	Maintenance   bool // it is in maintenance, or hands over in order to go there
 	HasVIPs       bool // the election's claim has put them on the interface
 
+	DampedWait time.Duration // how long a backup waits for a silent active while the network stalls; else 0
+
 	BackendsUp  int
 	Connections int
 }

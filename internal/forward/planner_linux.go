@@ -1,6 +1,7 @@
 package forward
 
 import (
+	"cmp"
 	"errors"
 	"reflect"
 	"slices"
@@ -40,7 +41,7 @@ type Planner struct {
 	prepare    *election.Prepare // the election's wish for a table; nil: it has none
 	prepareSeq uint64            // the plan whose result answers it; 0: it is answered, or waits for the path
 	prepareBy  time.Time         // it waits for the path until then; zero: it does not wait
-	activeBoot uint64            // of the peer that was last heard as the active
+	lastActive election.Peer     // the peer that was last heard as the active
 	watch      Watch
 	losses     []pendingLoss // at most one for each peer
 
@@ -90,13 +91,14 @@ func (p *Planner) Plan(now time.Time, in Input) Output {
 		p.handle(a)
 	}
 	if active := p.peer(in.Election.Active); !active.Silent {
-		p.activeBoot = active.Boot
+		p.lastActive = active
 	}
 	p.beginHandover()
 	p.endWatch()
 	p.chooseTable()
 	p.renewTable()
 	p.beginWatch()
+	p.expectTakeover()
 	p.shareOut()
 	p.out.Routes = p.planRoutes()
 	p.report()
@@ -191,8 +193,10 @@ func (p *Planner) endHandover() {
 	if !prepared || p.table.shared() || !p.active() { // a backup keeps it as its standby table
 		return
 	}
-	switch peer := p.peer(ended.Node); {
-	case !peer.Silent && peer.Boot == ended.Boot:
+	peer := p.peer(ended.Node)
+	interrupted := peer.HasVIP && peer.State != election.Draining // it has taken the VIPs back, and was cut off then
+	switch {
+	case !peer.Silent && peer.Boot == ended.Boot && !interrupted:
 		p.table = nil
 		if !p.present(ended.Node) {
 			p.addLoss(Loss{Node: ended.Node})
@@ -206,28 +210,62 @@ func (p *Planner) endHandover() {
 
 // tookOver decides what becomes of the connections of the former active. They are gone only if it has released the VIPs.
 func (p *Planner) tookOver(why election.Reason) {
-	former := p.peer(why.Node)
-	switch {
-	case p.prepared(): // the end of that handover decides
+	if p.prepared() { // the end of that handover decides
 		return
-	case why.Why == election.WhyYielded && p.present(why.Node) && former.Boot == p.activeBoot:
-		p.addLoss(Loss{Node: why.Node, ExceptBoot: former.Boot})
-	case why.Why == election.WhyActiveSilent, why.Why == election.WhyYielded:
-		if p.table.target() == why.Node && p.watchTarget() {
-			return
+	}
+	if target := p.table.target(); !p.table.shared() || target == why.Node {
+		watched := !p.released(target) && p.watchTarget()
+		if !watched && !p.table.shared() {
+			p.table = nil
 		}
+	}
+	replaced := why.Why == election.WhyActiveSilent || why.Why == election.WhyYielded
+	switch {
+	case !replaced || p.watch.Node == why.Node:
+	case p.released(why.Node):
+		p.addLoss(Loss{Node: why.Node, ExceptBoot: p.peer(why.Node).Boot})
+	default:
 		p.addLoss(Loss{Node: why.Node})
 	}
-	if !p.table.shared() {
-		p.table = nil
+}
+
+// released reports whether a peer has yielded or stopped, and has taken the VIPs off its host. A keeper that has restarted
+// since it had them does not know that yet.
+func (p *Planner) released(node string) bool {
+	peer := p.peer(node)
+	restarted := !peer.Silent && p.lastActive.Node == node && p.lastActive.Boot != peer.Boot
+	yields := peer.Priority == 0 && peer.State != election.Fault
+	return yields && !peer.HasVIP && !restarted
+}
+
+// likelyHolder returns the peer that most likely has connections which this balancer lacks, or "" if none needs a table.
+func (p *Planner) likelyHolder() string {
+	st := &p.in.Election
+	if st.Active != "" || len(st.Peers) == 0 || p.table.shared() {
+		return st.Active
 	}
+	holders := slices.DeleteFunc(slices.Clone(st.Peers), func(e election.Peer) bool { return !e.HasVIP })
+	switch {
+	case len(holders) > 0:
+		return slices.MaxFunc(holders, func(a, b election.Peer) int { return cmp.Compare(a.Epoch, b.Epoch) }).Node
+	case p.in.HasVIPs && p.table == nil: // this balancer is cut off, so the best backup may have taken over unheard
+		return slices.MaxFunc(st.Peers, func(a, b election.Peer) int {
+			return cmp.Or(cmp.Compare(a.Priority, b.Priority), a.Addr.Compare(b.Addr))
+		}).Node
+	}
+	return ""
+}
+
+// canForwardTo reports whether a self-test has shown that packets pass between this balancer and a peer.
+func (p *Planner) canForwardTo(node string) bool {
+	return p.in.CannotForward == "" && p.in.Paths[node].Tested && p.in.Paths[node].Broken == ""
 }
 
 // chooseTable plans the peer table. The package comment has the reasons for one.
 func (p *Planner) chooseTable() {
 	st := &p.in.Election
 	p.chooseMain()
-	switch members := p.members(); {
+	switch members, holder := p.members(), p.likelyHolder(); {
 	case p.prepared() && !p.table.shared():
 		p.keep(p.tableTo(p.prepare.Node, p.prepare.For))
 	case p.spreadsWith(members):
@@ -235,12 +273,12 @@ func (p *Planner) chooseTable() {
 			p.open(p.sharedTable(members))
 		}
 		p.keep(p.sharedTable(members))
-	case st.State != election.Backup && st.State != election.Draining:
-	case p.table.shared() && p.table.target() == st.Active: // it has stopped sharing, and this node's connections go on
-	case p.in.CannotForward == "" && p.in.Paths[st.Active].Tested && p.in.Paths[st.Active].Broken == "":
+	case st.State == election.Active, st.State == election.Init:
+	case p.table.shared() && p.table.target() == holder: // it has stopped sharing, and this node's connections go on
+	case p.canForwardTo(holder):
 		// It may have to know this node's connections for two drains: while they end here, and after a takeover
 		// meanwhile, for as long as those of the other node last.
-		p.keep(p.tableTo(st.Active, min(2*p.in.DrainTime, handover.MaxDrain)))
+		p.keep(p.tableTo(holder, min(2*p.in.DrainTime, handover.MaxDrain)))
 	}
 	if t := p.table; t != nil && t.Device != p.in.Device {
 		moved := *t
@@ -295,13 +333,33 @@ func (p *Planner) beginWatch() {
 	}
 }
 
+// expectTakeover lets the active on a stalling network forward to a peer that may soon take over unheard. The clients
+// may then go back and forth between the two.
+func (p *Planner) expectTakeover() {
+	if !p.active() || p.table != nil || p.in.DampedWait == 0 {
+		return
+	}
+	for _, peer := range p.in.Election.Peers {
+		silence := p.now.Sub(peer.Heard)
+		stalls := silence > p.in.DampedWait/2 && silence < p.in.PauseTime
+		if stalls && !p.released(peer.Node) && p.canForwardTo(peer.Node) {
+			p.open(p.tableTo(peer.Node, p.in.DrainTime))
+			if !p.watchTarget() {
+				p.table = nil
+			}
+			return
+		}
+	}
+}
+
 // watchTarget begins to watch the table's first member. It returns false if no packet would get there.
 func (p *Planner) watchTarget() bool {
 	if p.table == nil { // the host has just been given up
 		return false
 	}
 	m := p.table.Members[0]
-	if len(m.Addrs) == 0 || p.result.Target != m.Node && (!p.table.several() || p.result.Target == "") {
+	inForce := p.result.Target == m.Node || p.table.several() && p.result.Target != ""
+	if len(m.Addrs) == 0 || !inForce && p.result.TableErr != nil {
 		return false
 	}
 	p.watch = Watch{Node: m.Node, Addr: m.Addrs[0], Since: p.now}
@@ -315,16 +373,19 @@ func (p *Planner) endWatch() {
 		return
 	}
 	peer, path := p.peer(w.Node), p.in.Paths[w.Node]
-	back := !peer.Silent && peer.Heard.After(w.Since)
+	back := !peer.Silent && peer.Heard.After(w.Since.Add(p.in.DampedWait)) // a stall ends with old adverts
 	limit := min(orphanTime, p.in.DrainTime)
 	// A keeper of an older version drains without telling the election. So does a backup that shares, when it is stopped.
 	if back || p.reports(w.Node) && p.spread.peers[w.Node].at.After(w.Since) {
 		limit = p.in.DrainTime
 	}
+	// The peer may have claimed the VIPs since its report, unless it knows of this balancer's claim and has none.
+	follows := !peer.HasVIP && peer.Epoch >= p.in.Election.Epoch
+	empty := follows && path.Empty && path.Boot == peer.Boot
 	switch {
 	case !p.active(), p.table.shared() && p.takesPart(w.Node) && p.spread.peers[w.Node].at.After(w.Since):
 		p.watch = Watch{}
-	case back && path.Empty && path.Boot == peer.Boot, p.now.Sub(w.Since) > max(limit, p.in.PauseTime):
+	case back && empty, p.now.Sub(w.Since) > max(limit, p.in.PauseTime):
 		p.lose(w.Node)
 	}
 }

@@ -26,7 +26,7 @@ func newForwarder() *forwarder {
 
 // hear makes lb2 known with that boot.
 func (f *forwarder) hear(boot uint64, state election.State) {
-	f.input.Election.Peers = []election.Peer{{Node: "lb2", Boot: boot, State: state}}
+	f.input.Election.Peers = []election.Peer{{Node: "lb2", Boot: boot, State: state, Priority: 100, HasVIP: state != election.Backup}}
 	f.input.Paths = map[string]Path{"lb2": {Member: Member{Node: "lb2", Boot: boot, Addrs: []netip.Addr{web2}}, Tested: true}}
 }
 
@@ -121,7 +121,8 @@ func TestTheTableGoesWithADrainThatHasEnded(t *testing.T) {
 		t.Errorf("the table is %+v, and %v are lost", f.plan.Table, f.lost)
 	}
 	f := newForwarder()
-	if f.hear(1, election.Backup); f.takeOver(election.WhyYielded) {
+	f.hear(1, election.Backup)
+	if f.input.Election.Peers[0].Priority = 0; f.takeOver(election.WhyYielded) {
 		t.Error("packets go to a balancer that has released the VIP")
 	}
 }

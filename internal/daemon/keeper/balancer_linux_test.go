@@ -32,6 +32,7 @@ type balancer struct {
 	station    *viptest.Station
 
 	front        port
+	cable        cable
 	off          bool // no keeper runs
 	unpowered    bool
 	frozen       bool // the whole machine stands still
@@ -59,7 +60,8 @@ type keeperRun struct {
 	meter            *fakeMeter // the last one
 	control          fakeProcess
 	proxy            fakeProxy
-	kernelHangs      atomic.Bool // see hangingLink
+	table            atomic.Pointer[fakeTable] // the one in force
+	kernelHangs      atomic.Bool               // see hangingLink
 }
 
 // start powers the host up, and starts a keeper.

@@ -116,6 +116,7 @@ type fakeProxy struct {
 
 	checkTime time.Duration // that a recheck takes; default 1 ms
 	rechecks  int
+	probes    int // how often it was told to probe its clients
 }
 
 func (p *fakeProxy) Send(m ipc.Message, files ...*os.File) error {
@@ -135,6 +136,8 @@ func (p *fakeProxy) handleAsProxy(m ipc.Message) {
 		p.clients.Draining = true
 	case *ipc.Resume:
 		p.clients.Draining = false
+	case *ipc.Release:
+		p.probes++
 	case *ipc.Recheck:
 		p.rechecks++
 		s.after(cmp.Or(p.checkTime, time.Millisecond), p.report)

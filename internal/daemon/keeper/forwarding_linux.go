@@ -68,6 +68,9 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 		Stopping: l.stopping, Maintenance: !l.maintSince.IsZero() || l.commands.any(forMaintenance),
 		BackendsUp: proxy.Backends.Up, Connections: proxy.Connections,
 	}
+	if _, votes := g.machine.Quorum(); !votes { // with voters, no peer takes over unheard
+		in.DampedWait = g.machine.Damping().Wait
+	}
 	g.selfTester.observe(in.Election)
 	before := f.out
 	out := f.planner.Plan(now, in)
@@ -79,11 +82,7 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 	g.clients.holds.Store(out.Live)
 	g.clients.active.Store(out.Plan.Active)
 	g.clients.served.Store(out.Served)
-	// A peer may have told this node's clients to reconnect. If all nodes serve clients, the loser of a split brain
-	// stays live.
-	lostVIPs := before.Live && !out.Live
-	steppedDown := (f.cfg.Spread || f.cfg.ECMP) && before.Plan.Active && !out.Plan.Active
-	if proxy.Runs && (lostVIPs || steppedDown) {
+	if out.CutAll && proxy.Runs { // resetLost may be unable to destroy their sockets
 		l.supervisor.Proxies.ProbeClients(g.vips)
 	}
 	if out.Report != nil {

@@ -98,6 +98,7 @@ type group struct {
 	ownConnections ownConnections
 	selfTester     *selfTester
 	clients        *clients                      // tracks the client connections of this node and of its peers
+	lastReset      peers.Reset                   // the peer whose connections this node has last given up
 	peerAddrs      map[peers.ID]*peers.PeerAddrs // each peer's IP and MAC addresses, for forwarding to it
 	movedByHook    bool                          // a hook program moves the VIPs, for example through a cloud API
 	// reportedLossy is the reason why a handover would break connections, as last reported to the state machine. It

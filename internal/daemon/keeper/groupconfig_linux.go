@@ -92,7 +92,7 @@ func groupConfigs(c *config.Config) []groupConfig {
 					Group: v.Group, Node: c.Node.Name, Priority: cmp.Or(c.Node.Priorities[v.Group], c.Node.Priority),
 					AdvertInterval: c.Cluster.AdvertInterval, RestInterval: restInterval(c, v.Spread),
 					Preempt: v.Preempt, DrainDeadline: c.Proxy.DrainTime, LastResort: readiness.LastResort,
-					Majority: majorityOf(c.Cluster),
+					Majority: majorityOf(c.Cluster), PauseTime: c.Proxy.PauseTime,
 				},
 			})
 		}

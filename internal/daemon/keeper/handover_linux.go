@@ -43,6 +43,8 @@ func (l *loop) applyHandoverAction(g *group, a election.Action) bool {
 		if a.Cut && left > 0 && g.forwarding.out.Expire {
 			l.abortBeforeRelease(g)
 		}
+	case election.Release:
+		l.release(g, a)
 	case election.HandedOver:
 		l.handedOver(g, a)
 	default:

@@ -373,6 +373,7 @@ func (l *loop) configureGroups(cfg *config.Config) {
 				Preempt:       gc.election.Preempt,
 				DrainDeadline: gc.election.DrainDeadline,
 				RestInterval:  gc.election.RestInterval,
+				PauseTime:     gc.election.PauseTime,
 			})
 		}
 	}
@@ -641,6 +642,7 @@ func (l *loop) handleMessage(ev peers.Received) {
 			l.changed = g.forwarding.planner.Reported(time.Now(), ev.From.Node, *t.Spread) || l.changed
 		case t.Readiness != nil:
 			l.changed = l.changed || g.readiness.peers[ev.From] != *t.Readiness
+			l.probeIfReset(g, g.readiness.peers[ev.From].LastReset, t.Readiness.LastReset)
 			remember(g.readiness.peers, ev.From, *t.Readiness)
 		case t.Flows != nil:
 			g.forwarding.applier.KeepFlows(t.Flows)

@@ -75,6 +75,10 @@ var mutants = []struct{ rule, file, old, new, outage string }{
 	{"command: maintenance moves nothing first", "commands", "active = append(active, g)", "", ""},
 	{"command: a reload changes no priority", "loop", "gc.election.Priority,", "election.DefaultPriority,", ""},
 
+	{"stalls: isolation is not damped", "segment", "g.machine.Damping().Wait-p.quiet", "0", ""},
+	{"stalls: the election knows no pause_time", "groupconfig", "(c.Cluster), PauseTime: c.Proxy.PauseTime,", "(c.Cluster),", ""},
+	{"stalls: a peer is not told of its lost clients", "readiness", "LastReset: g.lastReset,", "", ""},
+
 	{"unsuited: a peer's host is no matter", "suitability", "g.addUnreachablePeers(why)", "", ""},
 	{"unsuited: no port is probed", "loop", "g.reconcileReach()", "", ""},
 	{"unsuited: nor is its default route", "loop", "g.returnRoutes.check(l.host, now, g.vips)", "", ""},

@@ -92,7 +92,7 @@ func (k *keeperRun) sendUDP(port uint16, body []byte, to netip.AddrPort) {
 		case to.Addr() == witnessAddr:
 			b.askWitness(d.body, to)
 		case peer != b && s.delivers(n, b, peer) && !peer.off:
-			peer.receiveUDP(to.Port(), d)
+			s.travel(func() { peer.receiveUDP(to.Port(), d) }, s.way(n, b, peer)...)
 		}
 	})
 }
@@ -172,23 +172,29 @@ func (n fakeNetwork) DialChannel(ctx context.Context, to netip.AddrPort, timeout
 func (s *site) connect(n subnet, from, to *balancer) net.Conn {
 	client, near := net.Pipe()
 	server, far := net.Pipe()
-	passes := func() bool { return s.connects(n, from, to) }
-	go s.stream(near, far, passes)
-	go s.stream(far, near, passes)
+	go s.stream(near, far, n, from, to)
+	go s.stream(far, near, n, to, from)
 	offer[net.Conn](to.listener.accepted, acceptedConn{server, from.addrOn(n)})
 	return client
 }
 
 // stream carries one direction of a connection, and its end. As TCP does, it sends again after ever longer pauses.
-func (s *site) stream(from, to net.Conn, passes func() bool) {
+func (s *site) stream(from, to net.Conn, via subnet, sender, receiver *balancer) {
 	const firstRetry, lastRetry = 200 * time.Millisecond, 3200 * time.Millisecond
 	defer to.Close()
 	for buf := make([]byte, 4096); ; {
 		n, err := from.Read(buf)
+		var delay time.Duration
 		for pause, passed := latency, false; !passed; pause = min(max(2*pause, firstRetry), lastRetry) {
-			if !s.await(pause, func() { passed = passes() }) {
+			if !s.await(pause, func() {
+				passed = s.connects(via, sender, receiver)
+				delay = delayOf(s.way(via, sender, receiver)...)
+			}) {
 				return
 			}
+		}
+		if delay > 0 && !s.await(delay, func() {}) {
+			return
 		}
 		if err == nil {
 			_, err = to.Write(buf[:n])
@@ -279,12 +285,25 @@ func (w *wire) Run(ctx context.Context) error {
 			return nil
 		case f := <-w.Wire.Heard():
 			w.b.site.after(latency, func() {
-				if f.At = time.Now(); w.hears(f) {
-					offer(w.heard, f)
-				}
+				w.b.site.travel(func() {
+					if f.At = time.Now(); w.hears(f) {
+						offer(w.heard, f)
+					}
+				}, w.wayOf(f)...)
 			})
 		}
 	}
+}
+
+// wayOf returns the cables that delay a frame on the segment. A peer's kernel answers there at once, so its cable counts
+// here for both the request and the reply.
+func (w *wire) wayOf(f vip.Frame) []stalls {
+	for _, peer := range w.b.site.all {
+		if f.Direct && slices.Equal(f.Source, peer.station.Interface().MAC) {
+			return []stalls{peer.cable.in, peer.cable.out, w.b.cable.in}
+		}
+	}
+	return []stalls{w.b.cable.in}
 }
 
 func (w *wire) hears(f vip.Frame) bool {
@@ -301,7 +320,7 @@ func (w *wire) hears(f vip.Frame) bool {
 func (w *wire) send(f func()) error {
 	w.b.site.after(latency, func() {
 		if !w.b.front.mute && !w.b.frozen && !w.b.stalled {
-			f()
+			w.b.site.travel(f, w.b.cable.out)
 		}
 	})
 	return nil

@@ -17,6 +17,11 @@ type activeAdvert struct {
 	boot, seq uint64
 	at        time.Time
 	givenUp   bool // this node has reset the peer's client connections since that advert
+	interval  time.Duration
+
+	backAt  time.Time     // when the peer's next advert arrived; zero if none has
+	ran     time.Duration // how long the peer had run between the two
+	delayed time.Duration // how long it took to send the adverts that arrived together with that one
 }
 
 // giveUp records that the named node's client connections are being reset. It ignores any node other than a.node.
@@ -25,17 +30,26 @@ func (a *activeAdvert) giveUp(node string) { a.givenUp = a.givenUp || node == a.
 // observe returns how long the sender of advert h was paused, or 0 if no pause is evident. It compares h with the
 // recorded advert, if both have the same sender. The sequence numbers show how long the sender ran between the two. If
 // far more time has passed, the rest was a pause. If the sender is active, h becomes the recorded advert.
+//
+// The verdict waits for one advert interval, since a stalled network delivers the missing adverts all at once.
 func (a *activeAdvert) observe(now time.Time, h election.Heard) (pause time.Duration) {
 	if h.Boot == a.boot && h.Seq > a.seq {
-		silence := now.Sub(a.at)
-		ran := time.Duration(h.Seq-a.seq) * h.Interval
-		if silence > 2*(ran+h.Interval) {
-			pause = silence - ran
+		if a.backAt.IsZero() {
+			a.backAt = now
+			a.ran = time.Duration(h.Seq-a.seq) * h.Interval
+		}
+		silence := a.backAt.Sub(a.at)
+		if silence > 2*(a.ran+a.delayed+a.interval) {
+			if now.Sub(a.backAt) < a.interval {
+				a.delayed += a.interval
+				return 0
+			}
+			pause = silence - a.ran
 		}
 		*a = activeAdvert{}
 	}
 	if h.Group.State == election.Active {
-		*a = activeAdvert{node: h.Node, boot: h.Boot, seq: h.Seq, at: now}
+		*a = activeAdvert{node: h.Node, boot: h.Boot, seq: h.Seq, at: now, interval: h.Interval}
 	}
 	return pause
 }
@@ -43,13 +57,10 @@ func (a *activeAdvert) observe(now time.Time, h election.Heard) (pause time.Dura
 // reportPause checks whether an advert shows that the former active node was only paused. If so, and this node is now
 // active, it adds an entry to the log and the timeline.
 func (l *loop) reportPause(g *group, ev election.Event) {
-	var h election.Heard
-	switch ev := ev.(type) {
-	case election.Heard:
-		h = ev
-	case election.Answered:
-		h = ev.Heard
-	default:
+	h, periodic := ev.(election.Heard)
+	if answer, ok := ev.(election.Answered); ok && g.activeAdvert.backAt.IsZero() {
+		h = answer.Heard
+	} else if !periodic { // a peer that resumes answers many old queries at once, which says nothing about the network
 		return
 	}
 	now := time.Now()

@@ -7,20 +7,23 @@ import (
 	"github.com/tandem-lb/tandem/election"
 )
 
-func TestAPauseIsToldFromACutAndARestart(t *testing.T) {
+func TestAPauseIsToldFromACutAStallAndARestart(t *testing.T) {
 	for name, c := range map[string]struct {
-		boot, seq uint64
-		want      time.Duration
+		boot, seq, atOnce uint64
+		want              time.Duration
 	}{
-		"stood still": {1, 11, 1980 * ms},
-		"cut off":     {1, 110, 0},
-		"restarted":   {2, 11, 0},
+		"stood still": {1, 11, 3, 1980 * ms},
+		"cut off":     {1, 110, 1, 0},
+		"held back":   {1, 11, 100, 0},
+		"restarted":   {2, 11, 1, 0},
 	} {
 		var last activeAdvert
 		now, h := time.Now(), election.Heard{Boot: 1, Seq: 10, Interval: 20 * ms, Group: election.GroupAdvert{State: election.Active}}
-		last.observe(now, h)
-		h.Boot, h.Seq = c.boot, c.seq
-		if got := last.observe(now.Add(2*time.Second), h); got != c.want {
+		got := last.observe(now, h)
+		for h.Boot, h.Seq = c.boot, c.seq; h.Seq < c.seq+c.atOnce; h.Seq++ {
+			got += last.observe(now.Add(2000*ms), h)
+		}
+		if got += last.observe(now.Add(2020*ms), h); got != c.want {
 			t.Errorf("%s for 2 s: got a pause of %v, want %v", name, got, c.want)
 		}
 	}

@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"context"
+	"io"
 	"net"
 	"net/netip"
 	"time"
@@ -38,6 +39,7 @@ type platform struct {
 
 	listConnections  func(ctx context.Context, vips []netip.Addr) (map[handover.Flow]bool, error)
 	abortConnections func(ctx context.Context, vips []netip.Addr, which func(handover.Flow) bool) (int, error)
+	holdBackClients  func(device string, vips []netip.Addr) (io.Closer, error)
 	countClosing     func(ctx context.Context, vips []netip.Addr) (int, error)
 	countUnfinished  func(ctx context.Context, vips []netip.Addr, ports []uint16) (int, error)
 	scanListeners    func(ports []status.Port, vips []netip.Addr) ([]status.ForeignListener, error)
@@ -96,6 +98,7 @@ func (k *Keeper) linux() *platform {
 
 		listConnections:  handover.Connections,
 		abortConnections: handover.Abort,
+		holdBackClients:  handover.HoldBack,
 		countClosing:     handover.Closing,
 		countUnfinished:  handover.Unfinished,
 		scanListeners:    new(listen.Scanner).Scan,

@@ -3,6 +3,7 @@ package keeper
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/netip"
 	"slices"
@@ -40,12 +41,13 @@ func (r *keeperRun) platform() *platform {
 		listHosts: func(vip.Interface) (vip.Hosts, error) { return s.hosts, nil },
 		listMACs:  func(string) ([]net.HardwareAddr, error) { return []net.HardwareAddr{ifi.MAC}, nil },
 
-		newTables: func(*group) forwardTables { return anyTable{} },
+		newTables: func(*group) forwardTables { return &fakeTable{r: r} },
 		newMeter:  func(cfg arrival.Config) meter { return &fakeMeter{r: r, cfg: cfg} },
 		openFence: func(fence.Config) (kernelFence, error) { return anyTable{}, nil },
 
 		listConnections:  func(context.Context, []netip.Addr) (map[handover.Flow]bool, error) { return nil, nil },
 		abortConnections: func(context.Context, []netip.Addr, func(handover.Flow) bool) (int, error) { return 0, nil },
+		holdBackClients:  func(string, []netip.Addr) (io.Closer, error) { return anyTable{}, nil },
 		countClosing:     func(context.Context, []netip.Addr) (int, error) { return 0, nil },
 		countUnfinished:  func(context.Context, []netip.Addr, []uint16) (int, error) { return 0, errors.ErrUnsupported },
 		scanListeners:    func([]status.Port, []netip.Addr) ([]status.ForeignListener, error) { return nil, nil },
@@ -84,7 +86,7 @@ func (a *fakeAlarm) goOff() {
 	if now := time.Now(); !now.Equal(a.last) {
 		a.last, a.rounds = now, 0
 	}
-	if a.rounds++; a.rounds > eventQueue {
+	if a.rounds++; a.rounds > 8*eventQueue { // a stall ends with many datagrams at once
 		b.site.t.Fatalf("the loop of %s spins", b.hostname)
 	}
 	if !b.frozen && !b.stalled {
@@ -103,8 +105,22 @@ func (a *fakeAlarm) Wait() error {
 // anyTable takes every order. What tables do to packets is the subject of package simulation.
 type anyTable struct{}
 
-func (t anyTable) OpenTable(context.Context, handover.Config) (forward.PeerTable, error) {
-	return t, nil
+// fakeTable is an anyTable that notes to which peer it forwards.
+type fakeTable struct {
+	anyTable
+	handover.Config
+	r *keeperRun
+}
+
+func (t *fakeTable) OpenTable(_ context.Context, cfg handover.Config) (forward.PeerTable, error) {
+	opened := &fakeTable{Config: cfg, r: t.r}
+	t.r.table.Store(opened)
+	return opened, nil
+}
+
+func (t *fakeTable) Close() error {
+	t.r.table.CompareAndSwap(t, nil)
+	return nil
 }
 
 func (anyTable) OpenDirect(dsr.Config) (forward.DirectTable, error) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/conntrack"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
@@ -27,6 +28,9 @@ const announceTime = 250 * time.Millisecond
 func (g *group) resetLost(out forward.Output) {
 	for _, lost := range out.Lost {
 		g.activeAdvert.giveUp(lost.Node)
+		if peer, _ := g.readiness.of(lost.Node); peer.Boot != lost.ExceptBoot {
+			g.lastReset = peers.Reset{Boot: peer.Boot, Count: g.lastReset.Count + 1}
+		}
 		// The queue runs this after a takeover's announcement, so the clients send their answers to this node.
 		g.enqueue(func(context.Context) event { g.clients.resetClientsOf(lost); return nil }, "reset clients")
 	}
@@ -40,6 +44,14 @@ func (g *group) resetLost(out forward.Output) {
 	}
 }
 
+// probeIfReset makes the proxies look for dead connections when a peer reports that it has given up those of this node.
+// Waiting for that report spares the sessions when the whole network is down, and no client can answer a probe.
+func (l *loop) probeIfReset(g *group, before, now peers.Reset) {
+	if now != before && now.Boot == l.transitions.boot && !g.empty() {
+		l.supervisor.Proxies.ProbeClients(g.vips)
+	}
+}
+
 // abortTime bounds how long the release of the VIPs waits for abortBeforeRelease. The election's timeout for the release
 // is already running.
 const abortTime = election.DefaultAnswerTimeout / 2
@@ -47,12 +59,12 @@ const abortTime = election.DefaultAnswerTimeout / 2
 // closeHTTP3Time is how long the proxy gets to close its HTTP/3 connections.
 const closeHTTP3Time = 500 * time.Millisecond
 
-// abortBeforeRelease ends the connections that have outlasted a drain, while this host can still send from the VIPs.
+// abortBeforeRelease ends the connections that cannot go on, while this host can still send from the VIPs.
 // Unlike a tickle, a real reset passes every firewall. TCP connections that are left after abortTime are tickled.
 func (l *loop) abortBeforeRelease(g *group) {
 	ports := g.forwarding.cfg.Ports
 	notBefore := time.Now()
-	if g.forwarding.cfg.HTTP3 != nil {
+	if g.forwarding.cfg.HTTP3 != nil && l.supervisor.Proxies.Status().Connections > 0 {
 		notBefore = notBefore.Add(closeHTTP3Time)
 		l.supervisor.Proxies.CloseHTTP3(g.vips)
 	}

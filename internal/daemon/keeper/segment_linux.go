@@ -232,6 +232,9 @@ var (
 // pace returns normalPace, or fastPace if three conditions hold. The peers' adverts and all other frames have just
 // stopped together. Several neighbours have answered recently. And this process is being scheduled on time.
 func (s *segment) pace(now time.Time) pace {
+	if s.g.machine.Damping().Wait > 0 { // a quick test would only use up the ARP rate limit
+		return normalPace
+	}
 	p := s.g.peers
 	interval := s.g.node.interval
 	silent := now.Sub(p.HeardAt)
@@ -325,7 +328,9 @@ func (s *segment) detectIsolation(p pace, now time.Time) {
 		read = g.claimer.Beat()
 	}
 	before := s.silence
-	switch verdict := s.silence.judge(now, newest, read, g.peers.Late(now), p); {
+	damped := p
+	damped.lasts = max(p.lasts, g.machine.Damping().Wait-p.quiet) // E20, damping
+	switch verdict := s.silence.judge(now, newest, read, g.peers.Late(now), damped); {
 	case verdict == solicitNow:
 		if !s.ask(now, s.silenceRound(p)) {
 			s.silence = before

@@ -171,9 +171,21 @@ func (t *selfTester) observe(st election.Status) {
 		add(p)
 	}
 	back := slices.ContainsFunc(present, func(node string) bool { return !slices.Contains(t.present, node) })
-	if t.present = append(t.present[:0], present...); back && slices.ContainsFunc(t.results(), func(r status.SelfTest) bool { return !r.Lossless }) {
+	if t.present = append(t.present[:0], present...); back && t.anyFailed() {
 		t.retest()
 	}
+}
+
+// anyFailed reports whether the result or the last attempt with any peer was bad.
+func (t *selfTester) anyFailed() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, target := range t.targets {
+		if target.fails > 0 || target.result != nil && !target.result.Lossless {
+			return true
+		}
+	}
+	return false
 }
 
 // results returns the latest results, by node.

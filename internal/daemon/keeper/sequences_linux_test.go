@@ -61,9 +61,8 @@ func (b *balancer) startIfOff() {
 
 func oneOf[T any](rng *rand.Rand, all ...T) T { return all[rng.IntN(len(all))] }
 
-// Faults and commands overlap. Once they have ended, one balancer owns the VIP, the VIP rests, every command has its
-// answer, and a spare can take over. TANDEM_SEED=N repeats a sequence, and TANDEM_SCHEDULES=N tries more.
-func TestSequences(t *testing.T) {
+// forSeeds runs a test with several seeds. TANDEM_SEED=N repeats one, and TANDEM_SCHEDULES=N tries more.
+func forSeeds(t *testing.T, test func(*testing.T, *rand.Rand)) {
 	first, count := 1, 12
 	if n, err := strconv.Atoi(os.Getenv("TANDEM_SCHEDULES")); err == nil {
 		count = n
@@ -74,22 +73,29 @@ func TestSequences(t *testing.T) {
 	for seed := first; seed < first+count; seed++ {
 		t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) {
 			t.Parallel()
-			rng := rand.New(rand.NewPCG(uint64(seed), 0))
-			l := oneOf(rng, layout{}, layout{}, layout{vip: "spread = true"}, layout{cluster: withWitness})
-			l.twoNetworks, l.trio = rng.IntN(2) == 0, rng.IntN(3) == 0 && l.cluster == ""
-			t.Logf("%+v", l)
-			atSite(t, l, func(t *testing.T, s *site) {
-				if rng.IntN(3) == 0 {
-					t.Log("lb1 preempts")
-					s.prefer(s.lb1)
-				}
-				s.startClients()
-				s.disturb(rng)
-				s.settle()
-				s.checkAtRest()
-			})
+			test(t, rand.New(rand.NewPCG(uint64(seed), 0)))
 		})
 	}
+}
+
+// Faults and commands overlap. Once they have ended, one balancer owns the VIP, the VIP rests, every command has its
+// answer, and a spare can take over.
+func TestSequences(t *testing.T) {
+	forSeeds(t, func(t *testing.T, rng *rand.Rand) {
+		l := oneOf(rng, layout{}, layout{}, layout{vip: "spread = true"}, layout{cluster: withWitness})
+		l.twoNetworks, l.trio = rng.IntN(2) == 0, rng.IntN(3) == 0 && l.cluster == ""
+		t.Logf("%+v", l)
+		atSite(t, l, func(t *testing.T, s *site) {
+			if rng.IntN(3) == 0 {
+				t.Log("lb1 preempts")
+				s.prefer(s.lb1)
+			}
+			s.startClients()
+			s.disturb(rng)
+			s.settle()
+			s.checkAtRest()
+		})
+	})
 }
 
 // disturb returns when all disturbances have ended.

@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"context"
+	"io"
 	"os/exec"
 	"strings"
 	"time"
@@ -37,6 +38,41 @@ func (l *loop) beginShutdown() {
 			l.emit(hostShutsDown{})
 		}
 	})
+}
+
+// release takes a group's VIPs off this host. If the last balancer stops, it first resets its clients' connections, since
+// no successor will tell them.
+func (l *loop) release(g *group, a election.Release) {
+	proxied := len(g.forwarding.cfg.Ports) > 0 && !g.forwarding.out.Carries
+	if !l.stopping || !proxied || g.hasSuccessor() {
+		g.startAction(a)
+		return
+	}
+	var held io.Closer
+	g.enqueue(func(context.Context) event {
+		var err error
+		if held, err = g.host.holdBackClients(g.iface.current().Name, g.vips); err != nil {
+			g.log.Info("a client that reconnects at once may not learn that this balancer has stopped", "err", err)
+		}
+		return nil
+	}, "hold back clients")
+	l.abortBeforeRelease(g)
+	g.enqueue(func(ctx context.Context) event {
+		if held != nil {
+			defer held.Close()
+		}
+		return g.actionFunc(a)(ctx)
+	}, "release")
+}
+
+// hasSuccessor reports whether a peer has the VIPs or may take them.
+func (g *group) hasSuccessor() bool {
+	for p := range g.machine.Peers() {
+		if !p.Silent && p.Priority > 0 && p.Fitness > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // hurry ends the drain of a stopping keeper at once, abandoning the connections that are still open.

@@ -47,6 +47,8 @@ type site struct {
 	owner     *balancer // where the clients send to
 	moves     int       // how often announcer has changed
 	unserved  int       // attempts of clients
+	sessions  int       // that were opened
+	cuts      []string  // what has happened to those that broke
 	orders    []order   // by ID-1
 
 	mu    sync.Mutex

@@ -133,6 +133,9 @@ func (g *group) state(now time.Time) status.Group {
 	out.Strays = g.arrivals.predecessor != nil && g.arrivals.predecessor.HasStrays(now)
 	// The proxy reports its requests only once a second, so wait before concluding that there were none.
 	out.Unvisited = g.arrivals.onlyHTTP && g.noClientsSinceTakeover(st) && now.Sub(st.Since) > 2*stateInterval
+	if d := g.machine.Damping(); d.Wait > 0 {
+		out.Damping = &status.Damping{For: now.Sub(d.Since), Moves: d.Moves, Longest: d.Longest, Wait: d.Wait}
+	}
 	out.Transitions = g.transitionCounts.byState()
 	out.Fenced, out.Degraded = st.Fenced, st.PathDegraded.String()
 	out.Answers, out.Lossy = answers(held), st.NotLossless

@@ -178,6 +178,8 @@ func balancerScenes() [][]scene {
 		beyondPauseTime = kit.Losses{Cut: queries.Sessions, Failed: 1}
 		// A browser sends the request that is under way again.
 		underWay = kit.Losses{RanTwice: 1}
+		// Damping begins after two or three claims, and late announcements let the clients see some of them twice.
+		stalls = kit.RepeatedStalls(800 * ms).Costing(kit.Losses{VIPMoves: 6})
 
 		againstProbes = []kit.Fault{
 			kit.ActiveFirewall("drops-reserved", "ip saddr 198.18.0.0/15 drop"),
@@ -194,7 +196,8 @@ func balancerScenes() [][]scene {
 		rows("pause-time-12s", patient, queries, kit.ActivePause(10*s, kit.Lost), kit.ActivePause(10*s, kit.Queued)),
 		rows("adverts-1s", slow, queries, kit.ActivePause(2500*ms, kit.Queued).Costing(kit.Losses{})),
 		rows("streams", web, streams, kit.ActivePause(s, kit.Queued), kit.ActivePause(2500*ms, kit.Lost), kit.SwitchStall(1500*ms, kit.Lost)),
-		rows("streams-agents", agents, streams, kit.ActivePause(3*s, kit.Lost), kit.SwitchStall(5*s, kit.Lost)),
+		rows("streams", web, streams, stalls),
+		rows("streams-agents", agents, streams, kit.ActivePause(3*s, kit.Lost), kit.SwitchStall(5*s, kit.Lost), stalls),
 		rows("browsers", web, browsers, kit.ActivePause(400*ms, kit.Queued), kit.ActivePause(2500*ms, kit.Queued),
 			kit.ActivePowerLoss.Varying(underWay)),
 		rows("pause-time-500ms", impatient, browsers, kit.ActivePowerLoss.Varying(underWay)),
@@ -232,8 +235,6 @@ func routineScenes() [][]scene {
 		underWay = kit.Losses{Failed: 1}
 		// On the other site only keepalived restarts, and HAProxy keeps its WebSocket.
 		wholeRestart = kit.Losses{Cut: 1, VIPMoves: 1}
-		// Without a successor, nobody tells the listening client of that.
-		restartTogether = kit.Losses{Cut: 1, VIPMoves: 1, Unaware: 1}
 
 		stopApp = kit.StopApp.Varying(resets)
 	)
@@ -250,7 +251,7 @@ func routineScenes() [][]scene {
 		rows("deploy-agent", agent, browsing, kit.RestartApps(1, 500*ms)),
 		rows("routine", two, visitors, kit.RebootBalancers(45*s)),
 		failing(rows("routine", draining, visitors,
-			kit.RestartBalancers(0).Costing(restartTogether).Varying(underWay), kit.RestartBalancers(5*s).Costing(wholeRestart).Varying(underWay))),
+			kit.RestartBalancers(0).Costing(wholeRestart).Varying(underWay), kit.RestartBalancers(5*s).Costing(wholeRestart).Varying(underWay))),
 	}
 }
 

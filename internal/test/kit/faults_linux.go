@@ -1,10 +1,13 @@
 package kit
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -212,6 +215,27 @@ func BackupPause(d time.Duration, frames Frames) Fault {
 func SwitchStall(d time.Duration, frames Frames) Fault {
 	stall := frames.stall().On(func(t fault.Target) []fault.Host { return slices.Concat(t.Balancers, t.Backends) })
 	return OfActive(fmt.Sprintf("switch-stall-%v-%s", d, frames), d, stall, slices.Concat(balancerNames, backendNames)...)
+}
+
+// RepeatedStalls makes the cable of each balancer queue its frames again and again, each time for up to longest. The
+// cables take turns at random, like those of a virtual switch that is short of processor time.
+func RepeatedStalls(longest time.Duration) Fault {
+	return OfActive("repeated-stalls-"+longest.String(), 30*time.Second, func(t fault.Target) (fault.Undo, error) {
+		ctx, stop := context.WithCancel(context.Background())
+		var cables sync.WaitGroup
+		for i, lb := range t.Balancers {
+			rng := rand.New(rand.NewPCG(t.Seed, uint64(i)))
+			draw := func() time.Duration { return time.Duration(rng.Int64N(int64(longest))) }
+			cables.Go(func() {
+				for time.Sleep(draw()); ctx.Err() == nil; time.Sleep(draw()) {
+					lb.Cable().Hold()
+					time.Sleep((longest + draw()) / 2)
+					lb.Cable().Release()
+				}
+			})
+		}
+		return func() error { stop(); cables.Wait(); return nil }, nil
+	}, balancerNames...)
 }
 
 // ActiveFirewall gives only the active balancer a rule of nftables for its input.

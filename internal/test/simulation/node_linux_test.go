@@ -119,6 +119,7 @@ func (n *node) startKeeper() {
 	n.voter = quorum.NewVoter(n.name, n.boot, w.electionTime())
 	cfg := election.Config{
 		Group: "vip", Node: n.name, Boot: n.boot, Addr: n.addr, LastResort: readiness.LastResort, DrainDeadline: drainTime, Majority: w.majority(),
+		PauseTime: 4 * time.Second,
 	}
 	if w.preempt {
 		cfg.Preempt, cfg.Priority = true, uint8(200-n.index)

@@ -123,15 +123,17 @@ func (s *advertSocket) answerQuestion(q election.Question, from netip.AddrPort) 
 	}
 }
 
-// questions remembers the nonces of the latest queries in a ring, and which nodes have answered.
-type questions struct {
-	ring [64]struct {
-		nonce   uint64
-		at      time.Time
-		answers []answer
-	}
-	next int
+// questions remembers the recent queries, oldest first.
+type questions []question
+
+// question is a query, with the answers that it has had.
+type question struct {
+	nonce   uint64
+	at      time.Time
+	answers []answer
 }
+
+func (q *question) expired(now time.Time) bool { return now.Sub(q.at) > election.MaxAnswerAge }
 
 // answer identifies one answer: a node and a path.
 type answer struct {
@@ -139,23 +141,21 @@ type answer struct {
 	path election.Path
 }
 
-// answerAge is how late an answer may come. No wait lasts that long.
-const answerAge = 2 * time.Second
-
 var errUnasked = errors.New("answer to no question that waits for one")
 
 func (q *questions) add(nonce uint64, now time.Time) {
-	e := &q.ring[q.next%len(q.ring)]
-	e.nonce, e.at, e.answers = nonce, now, e.answers[:0]
-	q.next++
+	for len(*q) > 0 && (*q)[0].expired(now) {
+		*q = (*q)[1:]
+	}
+	*q = append(*q, question{nonce: nonce, at: now})
 }
 
 // expects returns nil for a node's first answer by a path to a recent question. Otherwise it returns errUnasked or
 // election.ErrReplay.
 func (q *questions) expects(qa *queryAnswer, now time.Time) error {
-	for i := range q.ring {
-		e := &q.ring[i]
-		if e.nonce != qa.a.Echo || e.nonce == 0 || now.Sub(e.at) > answerAge {
+	for i := range slices.Backward(*q) {
+		e := &(*q)[i]
+		if e.nonce != qa.a.Echo || e.expired(now) {
 			continue
 		}
 		a := answer{qa.a.Node, qa.path}

@@ -30,6 +30,14 @@ type Readiness struct {
 
 	AwaitsRole bool // Reason is only a track for one host
 	Rechecking bool // LivePools is 0 only until a check has confirmed its backends
+
+	LastReset Reset
+}
+
+// Reset names a peer whose connections a balancer has given up. The zero value names none.
+type Reset struct {
+	Boot  uint64 // of that peer's keeper
+	Count uint32 // grows each time that the balancer gives up any peer's connections
 }
 
 // Families is a set of address families.
@@ -51,8 +59,8 @@ func (f Families) String() string {
 
 // appendReadiness appends the encoded form: version 1 · group (length 1) · live pools 4 · reason (length 1) · empty 1 ·
 // VRRP sources (length 1) · probes 1 · shared port 2 · no default route 1 · misses (length 1) · watches clients 1 · sighting: epoch 8,
-// sight 1 · verdict: epoch 8, outcome 1, wants 1, why (length 1) · awaits role 1 · rechecking 1. Fields at the end are left
-// out while they are zero, and later versions may add more.
+// sight 1 · verdict: epoch 8, outcome 1, wants 1, why (length 1) · awaits role 1 · rechecking 1 · last reset: boot 8,
+// count 4. Fields at the end are left out while they are zero, and later versions may add more.
 func appendReadiness(b []byte, group string, r *Readiness) []byte {
 	b = binary.BigEndian.AppendUint32(appendText(append(b, readinessVersion), group), uint32(r.LivePools))
 	b = appendText(b, r.Reason[:min(len(r.Reason), election.MaxText)])
@@ -63,6 +71,7 @@ func appendReadiness(b []byte, group string, r *Readiness) []byte {
 		appendText(nil, r.Misses[:min(len(r.Misses), math.MaxUint8)]), flag[r.WatchesClients],
 		append(binary.BigEndian.AppendUint64(nil, r.Sighting.Epoch), byte(r.Sighting.Sees)), encodeVerdict(r.Verdict),
 		flag[r.AwaitsRole], flag[r.Rechecking],
+		binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, r.LastReset.Boot), r.LastReset.Count),
 	}
 	for len(optional) > 0 && slices.Max(optional[len(optional)-1]) == 0 {
 		optional = optional[:len(optional)-1]
@@ -103,6 +112,9 @@ func parseReadiness(b []byte) (Message, error) {
 	}
 	ready.AwaitsRole = r.Len() > 0 && r.Byte() == 1
 	ready.Rechecking = r.Len() > 0 && r.Byte() == 1
+	if r.Len() >= 12 {
+		ready.LastReset = Reset{Boot: r.Uint64(), Count: r.Uint32()}
+	}
 	if r.Err() != nil || version != readinessVersion {
 		return Message{}, fmt.Errorf("%w: of readiness", ErrMalformed)
 	}

@@ -245,17 +245,20 @@ func TestE4AnAnswerCountsOnceFromEachPath(t *testing.T) {
 		{"the first answer", qa(5, election.PathDirect), 0, nil},
 		{"the same again", qa(5, election.PathDirect), 0, election.ErrReplay},
 		{"by another path", qa(5, election.PathRelay), time.Second, nil},
-		{"too late", qa(5, election.PathWire), answerAge + 1, errUnasked},
+		{"too late", qa(5, election.PathWire), election.MaxAnswerAge + 1, errUnasked},
 	} {
 		if err := q.expects(tc.qa, now.Add(tc.at)); !errors.Is(err, tc.want) {
 			t.Errorf("%s: %v, want %v", tc.what, err, tc.want)
 		}
 	}
-	for i := range 64 {
+	for i := range 1000 {
 		q.add(uint64(100+i), now)
 	}
-	if err := q.expects(qa(5, election.PathWire), now); !errors.Is(err, errUnasked) {
-		t.Errorf("after 64 more questions: %v", err)
+	if err := q.expects(qa(5, election.PathWire), now); err != nil {
+		t.Errorf("after 1,000 more questions: %v", err)
+	}
+	if q.add(7, now.Add(election.MaxAnswerAge+1)); len(q) != 1 {
+		t.Errorf("it remembers %d questions, want only the recent one", len(q))
 	}
 }
 

@@ -1,0 +1,230 @@
+package keeper
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/election"
+)
+
+// weather describes how the cables of a site stall.
+type weather struct {
+	at          string // "switch": all at the same time; "ports": each by itself; or the name of one balancer
+	way         string // "in", "out" or "both"
+	length, gap time.Duration
+}
+
+func drawWeather(rng *rand.Rand) weather {
+	w := weather{
+		at:     oneOf(rng, "switch", "ports", "ports", "ports", "ports", "lb1", "lb2"),
+		way:    oneOf(rng, "both", "both", "both", "in", "out"),
+		length: oneOf(rng, 100*ms, 300*ms, 500*ms, 800*ms, 1200*ms, 1500*ms),
+	}
+	w.gap = oneOf(rng, w.length/20, w.length/2, w.length, 2*w.length)
+	return w
+}
+
+// stall begins weather that lasts for a total time.
+func (s *site) stall(rng *rand.Rand, w weather, total time.Duration) {
+	drawn := drawStalls(rng, w.length, w.gap, total)
+	for _, b := range s.all {
+		if w.at == "ports" {
+			drawn = drawStalls(rng, w.length, w.gap, total)
+		} else if w.at != "switch" && w.at != b.hostname {
+			continue
+		}
+		if w.way != "out" {
+			b.cable.in = drawn
+		}
+		if w.way != "in" {
+			b.cable.out = drawn
+		}
+	}
+}
+
+// longestSilence returns the longest time in the coming period for which a balancer gets no answer from another.
+func (s *site) longestSilence(period time.Duration) (longest time.Duration) {
+	for _, a := range s.all {
+		for _, b := range s.all {
+			var last time.Time
+			for asked := time.Now(); a != b && time.Until(asked) < period; asked = asked.Add(10 * ms) {
+				answered := a.cable.in.pass(b.cable.out.pass(b.cable.in.pass(a.cable.out.pass(asked))))
+				if !last.IsZero() {
+					longest = max(longest, answered.Sub(last))
+				}
+				last = answered
+			}
+		}
+	}
+	return longest
+}
+
+// backupsClaimedTogether reports whether two of three balancers have replaced the third without hearing each other.
+// Each has then seen what it would see if both others had lost their power. An active forwards to only one peer.
+func (s *site) backupsClaimedTogether() bool {
+	claims := make(map[uint64][]*balancer) // by epoch
+	for _, b := range s.all {
+		for _, t := range b.loop.transitions.recent {
+			if t.To == election.Active.String() {
+				claims[t.Epoch] = append(claims[t.Epoch], b)
+			}
+		}
+	}
+	for epoch, all := range claims {
+		wasActive := func(b *balancer) bool { return slices.Contains(claims[epoch-1], b) }
+		if len(slices.DeleteFunc(slices.Clone(all), wasActive)) > 1 {
+			return true
+		}
+	}
+	return false
+}
+
+// However often the VIP moves, a session lives as long as its balancer, if no silence exceeds pause_time.
+func TestAStallingNetworkCutsNoSession(t *testing.T) {
+	const total = 15 * time.Second
+	forSeeds(t, func(t *testing.T, rng *rand.Rand) {
+		l := oneOf(rng, layout{}, layout{}, layout{trio: true}, layout{twoNetworks: true}, layout{vip: "spread = true"})
+		w := drawWeather(rng)
+		t.Logf("%+v, %v", l, []any{w.at, w.way, w.length, w.gap})
+		atSite(t, l, func(t *testing.T, s *site) {
+			s.startSessions(rng, total, oneOf(rng, time.Second, 8*time.Second))
+			s.run(time.Second)
+			for s.stall(rng, w, total); s.longestSilence(total) > s.config.Proxy.PauseTime; {
+				s.stall(rng, w, total)
+			}
+			s.run(total + w.length)
+			s.until("one balancer is active, and the others are its backups", s.isCalm)
+			s.until("the active forwards no more", func() bool { return s.owner.table.Load() == nil || l.vip != "" })
+			if t.Logf("%d sessions, %d moves", s.sessions, s.moves-1); s.sessions < 30 {
+				t.Errorf("only %d clients could connect", s.sessions)
+			}
+			if len(s.cuts) > 0 && s.backupsClaimedTogether() {
+				t.Logf("a known limit: three balancers had sessions, and %d were cut", len(s.cuts))
+				return
+			}
+			for _, cut := range s.cuts {
+				t.Error(cut)
+			}
+		})
+	})
+}
+
+// stallFor makes a balancer's cable stall once, from now on.
+func (b *balancer) stallFor(d time.Duration) {
+	once := stalls{{time.Now(), time.Now().Add(d)}}
+	b.cable = cable{once, once}
+}
+
+// failover returns how long it takes until the active is replaced after a power loss.
+func (s *site) failover() time.Duration {
+	lost := s.owner
+	lost.losePower()
+	return s.until("a spare has the VIP", func() bool { return s.owner != lost })
+}
+
+func TestRuleFailoverIsSlowOnlyWhileNeedlessMovesRepeat(t *testing.T) {
+	for _, tc := range []struct {
+		stalls, moves int
+		calm          time.Duration
+		least, most   time.Duration
+	}{
+		{1, 1, 0, 60 * ms, 100 * ms},
+		{9, 2, 0, 2900 * ms, 3100 * ms},
+		{2, 2, time.Minute, 60 * ms, 100 * ms},
+	} {
+		atSite(t, layout{}, func(t *testing.T, s *site) {
+			for range tc.stalls {
+				s.owner.stallFor(2 * time.Second)
+				s.run(10 * time.Second)
+			}
+			s.rests(tc.calm)
+			if claims := s.owner.machine.Status().Epoch - 1; int(claims) != tc.moves {
+				t.Errorf("%d stalls: got %d claims, want %d", tc.stalls, claims, tc.moves)
+			}
+			if d := s.owner.state(time.Now()).Damping; (d != nil) != (tc.least > time.Second) || d != nil && d.Moves != tc.moves {
+				t.Errorf("%d stalls, and calm for %v: the status says %+v", tc.stalls, tc.calm, d)
+			}
+			if took := s.failover(); took < tc.least || took > tc.most {
+				t.Errorf("%d stalls, and calm for %v: failover took %v, want %v to %v", tc.stalls, tc.calm, took, tc.least, tc.most)
+			}
+		})
+	}
+}
+
+func TestRuleAPreferredBalancerThatKeepsStallingWaitsAMinute(t *testing.T) {
+	atSite(t, layout{}, func(_ *testing.T, s *site) {
+		s.prefer(s.lb1)
+		for range 2 {
+			s.untilActive(s.lb1)
+			s.run(5 * time.Second)
+			s.lb1.stallFor(2 * time.Second)
+			s.run(3 * time.Second)
+		}
+		s.rests(time.Minute)
+		s.untilActive(s.lb1)
+	})
+}
+
+func TestRuleAThirdBalancerLeavesTheVIPToTwoThatHaveSessions(t *testing.T) {
+	atSite(t, layout{trio: true}, func(t *testing.T, s *site) {
+		s.lb1.openSession(time.Minute)
+		s.lb1.stallFor(2500 * ms)
+		s.run(500 * ms)
+		s.lb2.openSession(time.Minute)
+		s.lb2.stallFor(2200 * ms)
+		if s.run(10 * time.Second); s.sessions != 2 || len(s.cuts) > 0 {
+			t.Errorf("of %d sessions: %q", s.sessions, s.cuts)
+		}
+	})
+}
+
+func TestRuleAnActiveThatWasUnreachableKeepsItsSessionsForPauseTime(t *testing.T) {
+	for stall, cuts := range map[time.Duration]int{3 * time.Second: 0, 7 * time.Second: 1} {
+		atSite(t, layout{twoNetworks: true}, func(t *testing.T, s *site) {
+			s.lb1.openSession(time.Minute)
+			s.lb1.stallFor(stall)
+			s.lb1.cable.in = nil
+			s.takeover()
+			why := s.lb1.machine.Status().Reason
+			if s.run(10 * time.Second); why.Why != election.WhyNotUseful || len(s.cuts) != cuts {
+				t.Errorf("after a stall of %v, and a yield as %v: got %q, want %d cuts", stall, why, s.cuts, cuts)
+			}
+		})
+	}
+}
+
+// A probe ends the session of a client that cannot answer.
+func TestRuleNoClientIsProbedWhenTheSwitchReboots(t *testing.T) {
+	for _, l := range []layout{{}, {twoNetworks: true}, {vip: "spread = true"}} {
+		for _, down := range []time.Duration{5 * time.Second, 25 * time.Second, 5 * time.Minute} {
+			atSite(t, l, func(t *testing.T, s *site) {
+				s.lb1.proxy.holds(20)
+				s.lb1.front, s.lb2.front = dead, dead
+				s.run(down)
+				s.lb1.front, s.lb2.front = port{}, port{}
+				if s.run(10 * time.Second); s.lb1.proxy.probes > 0 || !s.lb1.acceptsPackets() {
+					t.Errorf("%+v, down for %v: got %d probes, want none, and the VIP still on lb1: %v", l, down, s.lb1.proxy.probes, s)
+				}
+			})
+		}
+	}
+}
+
+func TestRuleABalancerProbesTheClientsThatAPeerHasReset(t *testing.T) {
+	atSite(t, layout{vip: "spread = true"}, func(t *testing.T, s *site) {
+		for _, tc := range []struct {
+			down   time.Duration
+			probes int
+		}{{2 * time.Second, 0}, {8 * time.Second, 1}, {8 * time.Second, 1}} {
+			s.lb2.front, s.lb2.proxy.probes = dead, 0
+			s.run(tc.down)
+			early := s.lb2.proxy.probes
+			s.lb2.front = port{}
+			if s.run(10 * time.Second); early > 0 || s.lb2.proxy.probes != tc.probes {
+				t.Errorf("cut off for %v: got %d probes, %d of them meanwhile; want %d afterwards", tc.down, s.lb2.proxy.probes, early, tc.probes)
+			}
+		}
+	})
+}
