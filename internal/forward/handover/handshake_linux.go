@@ -38,10 +38,14 @@ const (
 	handshakeTimeout = time.Minute
 )
 
-// openingRules note the connections whose handshake begins here.
+// openingRules add the set of the connections whose handshake has begun here. With spread, a repeated SYN of such a
+// connection stays here even if its slot has moved meanwhile, since the client may already have this node's answer.
 func (f family) openingRules(b *nft.Batch, table string, cfg Config) {
 	b.KeySet(nft.Netdev, table, nft.KeySet{Name: setOpening + f.Name, Key: f.flowFields(), Timeout: handshakeTimeout, Size: uint32(cfg.MaxFlows)})
-	b.Rule(nft.Netdev, table, chainTCP+f.Name, nft.SYN, nft.AddTo(setOpening+f.Name, f.flow()...))
+	if cfg.Spread != nil {
+		repeated := nft.In(setOpening+f.Name, f.flow()...)
+		b.Rule(nft.Netdev, table, chainTCP+f.Name, nft.SYN, repeated, nft.In(setLocal+f.Name, f.flow()...), nft.Accept)
+	}
 }
 
 // watchHandshakes adds the egress chain. Before Linux 5.16 there is no such hook, and the table works without it.

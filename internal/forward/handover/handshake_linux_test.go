@@ -75,3 +75,21 @@ func TestTheResetsOfThisNodesOwnConnectionsPass(t *testing.T) {
 		t.Errorf("%d packets went to the peer, want none", st.Forwarded)
 	}
 }
+
+func TestARepeatedSYNStaysHereAlthoughItsSlotHasMoved(t *testing.T) {
+	bed := newTestbed(t)
+	bed.spreading(bed.b, bed.a, nil)
+	for i, web := range webs {
+		table := bed.spreading(bed.a, bed.b, nil)
+		syn := segment.Build(netip.AddrPortFrom(bed.client.own[i], 12345), web, segment.SYN, 1, 0)
+		bed.frame(bed.a.MAC(), syn)
+		bed.dial(web).wantServer(bed.a)
+		check(t, table.AssignSlots(allSlots()))
+		bed.frame(bed.a.MAC(), syn)
+		bed.dial(web).wantServer(bed.b)
+		if st := stats(t, table); st.Assigned != 1 {
+			t.Errorf("%v: %d SYNs went to the peer, want only that of the new connection", web, st.Assigned)
+		}
+		check(t, table.Close())
+	}
+}

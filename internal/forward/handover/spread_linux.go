@@ -26,6 +26,7 @@ import (
 //		ip daddr VIP tcp flags & (syn|ack) == syn add @local4 { FLOW } accept
 //	}
 //	chain tcp4 {                                               (before the other rules)
+//		tcp flags & (syn|ack) == syn FLOW @opening4 FLOW @local4 accept
 //		tcp flags & (syn|ack) == syn th dport @ports jhash ip saddr mod 997 @slots delete @local4 { FLOW } goto assign4
 //	}
 //	chain assign4 { counter fwd ip to PEER device DEVICE }

@@ -72,6 +72,7 @@ func TestNewConnectionsGoToThePeerAndLiveOnesStay(t *testing.T) {
 // A client may use a port again that had a connection to the other node.
 func TestAPortIsUsedAgainForAConnectionToTheOtherNode(t *testing.T) {
 	bed := newTestbed(t)
+	needEgressHook(t, bed.a) // without it, a port stays with this node for a minute
 	bed.spreading(bed.b, bed.a, nil)
 	atA := bed.spreading(bed.a, bed.b, nil)
 	for i, web := range webs {

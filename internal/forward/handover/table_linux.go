@@ -338,6 +338,7 @@ func watchRules(b *nft.Batch, table string, cfg Config) {
 			Timeout: cfg.Drain + timeoutMargin, Size: uint32(cfg.MaxFlows),
 		})
 		b.SubChain(fam, table, tcp)
+		f.openingRules(b, table, cfg)
 		switch {
 		case cfg.Spread == nil:
 		case cfg.Spread.Peers != nil:
@@ -345,7 +346,7 @@ func watchRules(b *nft.Batch, table string, cfg Config) {
 		default:
 			f.assignRules(b, table)
 		}
-		f.openingRules(b, table, cfg)
+		b.Rule(fam, table, tcp, nft.SYN, nft.AddTo(setOpening+f.Name, f.flow()...))
 		b.Rule(fam, table, tcp, nft.SYN, nft.AddTo(set, f.flow()...), nft.Accept)
 		b.Rule(fam, table, tcp, nft.In(set, f.flow()...), nft.Accept)
 		if cfg.HTTP3 != nil {
