@@ -61,8 +61,13 @@ docker_site() {
 	network=$(docker inspect -f '{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}' "$container")
 	image=$(docker inspect -f '{{.Image}}' "$container")
 	project=$(docker inspect -f '{{index .Config.Labels "com.docker.compose.project"}}' "$container")
-	# The balancers are the containers in lb1's network whose host name is lb and a number, or whose command is lb.
-	for container in $(docker ps -q -f "network=$network"); do
+	# A container in lb1's network belongs to the lab if it also has lb1's project or image.
+	in_lab() {
+		docker ps -q -f "network=$network" -f "label=com.docker.compose.project=$project"
+		docker ps -q -f "network=$network" -f "ancestor=$image"
+	}
+	# The balancers are those whose host name is lb and a number, or whose command is lb.
+	for container in $(in_lab | sort -u); do
 		read -r name command < <(docker inspect -f '{{.Config.Hostname}} {{json .Config.Cmd}}' "$container") || continue
 		[[ $name == lb[0-9]* || $command == '["lb"'* ]] || continue
 		balancers+=("$name")
@@ -97,7 +102,7 @@ docker_site() {
 	heal_disconnect() { docker network connect --ip "${addresses[$(index "$1")]}" "$network" "$(id_of "$1")"; }
 	collect_logs() {
 		local container name
-		docker ps > "$1/docker-ps"
+		docker ps -f "label=com.docker.compose.project=$project" > "$1/docker-ps"
 		# The lab adds services that compose.yaml does not name.
 		for container in $(docker ps -a -q -f "label=com.docker.compose.project=$project"); do
 			name=$(docker inspect -f '{{.Name}}' "$container")

@@ -7,6 +7,14 @@ echo "Building Tandem. The first time, that takes some minutes."
 CGO_ENABLED=0 GOOS=linux GOARCH=$arch go build -trimpath -ldflags "-s -w" -o tandem ../../cmd/tandem
 docker build -q -t tandem .
 
+# Docker would create these folders as root, and then only root could empty them. A balancer lacks root's right to write
+# anywhere, so its folder is open to all, inside one that keeps the host's other users out.
+mkdir -p keys
+if [ ! -e run ]; then
+	mkdir -m 700 run
+	mkdir -m 1777 run/lb1 run/lb2
+fi
+
 # A folder that is shared with the engine's virtual machine may refuse a socket, or its chmod. An agent tries both, and ends.
 holds_sockets() {
 	[ "$(uname)" = Linux ] && docker run --rm --network none -v "$PWD/run:/run/tandem" tandem \
@@ -17,7 +25,6 @@ in_volumes=TANDEM_SOCKETS=sockets-
 if grep -qsx $in_volumes .env || ! holds_sockets; then
 	echo "The control sockets stay in Docker's volumes, as deploy/docker/.env says: this folder cannot hold them."
 	grep -qsx $in_volumes .env || printf '\n%s\n' $in_volumes >> .env
-	mkdir -p keys # Colima's engine may not create a shared folder
 fi
 
 [ -e keys/gossip.key ] || docker run --rm -v "$PWD/keys:/keys" -w /keys tandem keygen

@@ -1,11 +1,12 @@
 # Two balancers with one VIP, and as many web apps as you like, on one network.
 # With Compose v2 (docker compose) or docker-compose 1.29:
 #
-#   docker run --rm -v "$PWD/deploy/docker/keys:/keys" -w /keys tandem keygen
-#   docker compose -f deploy/docker/compose.yaml up -d --scale web=3
+#   deploy/docker/up.sh
+#   deploy/docker/compose.sh up -d --scale web=5
 #   curl http://172.30.42.42/
 #
-# If the engine runs in a virtual machine, as on macOS and Windows, begin with up.sh.
+# Without these scripts, name the project with -p. Compose would take the name of
+# this folder, which other projects on your host may have, too.
 #
 # Apps have no fixed addresses or names: they join by themselves, through the
 # VIP, and leave by themselves.

@@ -2,7 +2,7 @@
 # which containers have the label tandem.pool, and announces each. Together with
 # compose.yaml:
 #
-#   docker compose -f deploy/docker/compose.yaml -f deploy/docker/labels.yaml up -d --scale web=0 --scale app=5
+#   deploy/docker/compose.sh -f labels.yaml up -d --scale web=0 --scale app=5
 services:
   app:
     image: ${TANDEM_IMAGE:-tandem} # in place of your own, unmodified

@@ -3,7 +3,7 @@
 # Stop the agent first, as Compose does: then no request is lost.
 # Together with compose.yaml:
 #
-#   docker compose -f deploy/docker/compose.yaml -f deploy/docker/sidecar.yaml up -d
+#   deploy/docker/compose.sh -f sidecar.yaml up -d
 services:
   plain:
     image: ${TANDEM_IMAGE:-tandem} # in place of your own, unmodified

@@ -2,7 +2,7 @@
 # hosts into traefik.toml, and the name of the network that your apps share with Traefik into NETWORK:
 #
 #   docker run --rm -v "$PWD/deploy/docker/keys:/keys" -w /keys tandem keygen
-#   NETWORK=proxy docker compose -f deploy/docker/traefik.yaml up -d
+#   NETWORK=proxy docker compose -p tandem-proxy -f deploy/docker/traefik.yaml up -d
 #
 # docs/traffic/agents.md has the whole way.
 services:

@@ -7,6 +7,7 @@
 # TANDEM_SITE_PORT and TANDEM_STATUS_PORT choose other ports of localhost.
 set -eu
 cd "$(dirname "$0")"
+./claim.sh tandem "${TANDEM_APP_IMAGE:-tandem-app}"
 ./build.sh
 
 # The ports go to .env, so that later Compose commands leave the relay as it is.
@@ -14,7 +15,8 @@ start_relay() {
 	others=$(grep -Esv '^RELAY_(SITE|STATUS)_PORT=' .env || true)
 	printf '%s\nRELAY_SITE_PORT=%s\nRELAY_STATUS_PORT=%s\n' "$others" "$1" "$2" > .env.new
 	mv -f .env.new .env # it may be root's, after a run with sudo
-	./compose.sh up -d --remove-orphans relay
+	./compose.sh up --no-start --remove-orphans relay || exit # only the start needs the ports
+	./compose.sh up -d relay
 }
 if ! start_relay "${TANDEM_SITE_PORT:-19380}" "${TANDEM_STATUS_PORT:-19360}"; then
 	echo "The relay did not start. In case one of its ports is taken, Docker now chooses free ones."

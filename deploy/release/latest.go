@@ -3,8 +3,12 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 )
+
+// latestName matches the names that linkLatest gives. Other files in its folder are the user's.
+var latestName = regexp.MustCompile(`^tandem(_linux_[a-z0-9]+|_[a-z0-9]+\.deb|\.\w+\.rpm)$`)
 
 // linkLatest gives the files of this build a second name without the version, in the folder latest. A pattern would
 // also match earlier builds, which stay for the way back.
@@ -18,7 +22,7 @@ func (r *release) linkLatest(out string, files []string) error {
 		return err
 	}
 	for _, f := range earlier {
-		if !strings.HasPrefix(f.Name(), "tandem") {
+		if !latestName.MatchString(f.Name()) {
 			continue
 		}
 		if err := os.Remove(filepath.Join(dir, f.Name())); err != nil {

@@ -1,11 +1,29 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
 	"testing"
 )
+
+func TestOnlyEarlierBuildsAreRemovedFromLatest(t *testing.T) {
+	for name, stays := range map[string]bool{
+		"tandem.toml": true, "tandem_1.2.0_amd64.deb": true,
+		"tandem_arm64.deb": false, "tandem.aarch64.rpm": false, "tandem_linux_arm64": false,
+	} {
+		out := t.TempDir()
+		file := filepath.Join(out, "latest", name)
+		err := errors.Join(os.Mkdir(filepath.Dir(file), 0o755), os.WriteFile(file, nil, 0o644))
+		if err := errors.Join(err, new(release).linkLatest(out, nil)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := os.Stat(file); (err == nil) != stays {
+			t.Errorf("%s: %v, want it to stay: %v", name, err, stays)
+		}
+	}
+}
 
 func TestTheManualInstallsTheLatestOfSeveralBuilds(t *testing.T) {
 	page, err := os.ReadFile("../../docs/start/install.md")

@@ -3,6 +3,7 @@
 # It needs Go, curl, and Docker with Compose on Linux. LAB_BASE names another image of Debian 12 to build on.
 set -eu
 cd "$(dirname "$0")"
+../claim.sh tandem tandem-lab tandem-lab-web
 ../build.sh
 docker build -q -t tandem-lab --build-arg LAB_BASE --build-arg "STUDENT_GID=$(id -g)" .
 # Apps do not run as root. They read the gossip key as members of this group, which compose.yaml gives them.

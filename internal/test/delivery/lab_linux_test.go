@@ -126,6 +126,13 @@ const onLocalhost = "curl -sSf http://localhost:19380/; curl -sSf -o /dev/null h
 // smallImageCases are what a new user tries in the site of the small image, and what they are told.
 var smallImageCases = []struct{ script, want string }{
 	{
+		// Another project has the lab's name.
+		`mkdir ../shop; echo 'services: {db: {image: tandem, network_mode: none}}' > ../shop/compose.yaml
+shop() { docker-compose -f ../shop/compose.yaml "$@"; }
+shop up --no-start; ./up.sh || echo "refused, with $(shop ps -q db | wc -l) db left"; shop rm -f db`,
+		"refused, with 1 db left",
+	},
+	{
 		`sed -i '$a [[hook]]\nevents = ["user"]\ncommand = ["/etc/tandem/scale.sh"]\nuser = "root"' tandem.toml
 ./compose.sh exec -T lb1 tandem reload`,
 		`its interpreter "/bin/sh" is missing`,

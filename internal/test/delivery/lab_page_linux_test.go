@@ -50,6 +50,7 @@ func TestTheDockerLabIsWordForWord(t *testing.T) {
 				}
 			}
 			labNetworkIsFree(t)
+			s.must("rm -rf deploy/docker/keys deploy/docker/run") // that needs no root
 		})
 	}
 }

@@ -68,7 +68,9 @@ func newDockerPair(s *site) *dockerPair {
 // script adapts lines of the manual to root without a terminal, in a host's folder.
 func (p *dockerPair) script(lb, lines string) string {
 	adapt := strings.NewReplacer("sudo ", "", "docker compose exec", p.compose+" exec -T", "docker compose", p.compose)
-	return fmt.Sprintf("export DOCKER_HOST=unix:///run/docker.sock; cd %q\n%s", filepath.Join(p.dir, lb), adapt.Replace(lines))
+	// A context could lead to the user's own engine, whose containers the clean-up would remove.
+	const ownEngine = "unset DOCKER_CONTEXT; export DOCKER_HOST=unix:///run/docker.sock"
+	return fmt.Sprintf("%s; cd %q\n%s", ownEngine, filepath.Join(p.dir, lb), adapt.Replace(lines))
 }
 
 func (p *dockerPair) begin(lb, lines string) *lab.Process {

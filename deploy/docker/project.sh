@@ -1,0 +1,45 @@
+# shellcheck shell=sh
+# Sets project to the name of the lab's Compose project, and ends the script if that has containers of somebody else.
+# Compose knows a project only by its name, and would replace or remove them. Source this file in its own folder.
+
+fail() { printf '%s\n' "$@" >&2 && exit 1; }
+
+# sort_containers PROJECT sets own to its containers that come from this folder's compose.yaml, and foreign to the rest.
+sort_containers() {
+	own='' foreign='' label=com.docker.compose.project
+	containers=$(docker ps -a -f "label=$label=$1" \
+		--format "{{.Names}}|{{.Label \"$label.config_files\"}}|{{.Label \"$label.working_dir\"}}")
+	while IFS='|' read -r container files folder; do
+		[ -n "$container" ] || continue
+		# shellcheck disable=SC3013 # dash, bash and BusyBox all have -ef
+		if [ "$folder" -ef . ] && [ "${files#*compose.yaml}" != "$files" ]; then
+			own="$own $container"
+		else
+			foreign="$foreign $container"
+		fi
+	done <<- END
+		$containers
+	END
+}
+
+is_own() { case "$own " in *" $1 "*) ;; *) return 1 ;; esac; }
+
+# Without a name Compose takes that of the folder, and so did the lab up to version 1.5.
+unnamed=docker
+project=${COMPOSE_PROJECT_NAME:-$(grep -s '^COMPOSE_PROJECT_NAME=' .env | tail -n 1 | cut -d = -f 2)}
+# Compose shortens a name in the same way.
+project=$(printf %s "$project" | tr '[:upper:]' '[:lower:]' | tr -cd 'a-z0-9_-')
+if [ -z "$project" ]; then
+	sort_containers $unnamed
+	if [ -n "$own" ]; then project=$unnamed; else project=tandem-lab; fi
+fi
+export COMPOSE_PROJECT_NAME="$project"
+
+sort_containers "$project"
+if [ -n "$foreign" ]; then
+	echo "Nothing was changed: the Compose project '$project' has containers that are not from $PWD/compose.yaml:" >&2
+	[ -n "$own" ] || fail " $foreign" \
+		"If they are the lab of another clone, end that. Otherwise set COMPOSE_PROJECT_NAME to a name that is free."
+	fail " $foreign" "This lab still runs under that name, too. Remove only the lab, and then start it again:" \
+		"  docker rm -f$own && docker network rm ${project}_site"
+fi

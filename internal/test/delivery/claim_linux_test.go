@@ -1,0 +1,47 @@
+package delivery
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+func TestTheLabTouchesOnlyWhatIsItsOwn(t *testing.T) {
+	t.Parallel()
+	testenv.StartsTandem(t) // so that go test notices a change of the scripts
+	// In a copy of the scripts, a stand-in for Compose prints the project that it would work on.
+	const prepare = `PATH="$PWD/testdata/standins:$PATH"; cp -r ../../../deploy/docker/*.sh ../../../deploy/docker/lab "$1"
+cd "$1"; unset COMPOSE_PROJECT_NAME; set -a
+echo 'echo "works on $COMPOSE_PROJECT_NAME."' > compose; COMPOSE="sh compose"
+lab="lb1|compose.yaml|$PWD" shop="db|/shop/docker/compose.yaml|/shop/docker"
+both=$(printf '%s\n' "$lab" "$shop")
+`
+	for _, c := range []struct {
+		script, want string
+		refuses      bool
+	}{
+		{`PROJECT=docker CONTAINERS=$shop ./compose.sh down`, "works on tandem-lab.", false},
+		{`PROJECT=docker CONTAINERS=$lab ./compose.sh down`, "works on docker.", false},
+		{`PROJECT=docker CONTAINERS=$lab ./claim.sh`, "its old name", true},
+		{`PROJECT=docker CONTAINERS=$both ./compose.sh down`, "docker rm -f lb1 &&", true},
+		{`PROJECT=docker CONTAINERS="lb1|traefik.yaml|$PWD" ./compose.sh down`, "works on tandem-lab.", false},
+		{`PROJECT=tandem-lab CONTAINERS=$shop ./compose.sh down`, "  db\n", true},
+		{`PROJECT=tandem-lab CONTAINERS="db||" ./compose.sh down`, "  db\n", true},
+		{`ln -s . link; PROJECT=tandem-lab CONTAINERS=$lab link/compose.sh down`, "works on tandem-lab.", false},
+		{`COMPOSE_PROJECT_NAME=Shop PROJECT=shop CONTAINERS=$shop ./compose.sh down`, "  db\n", true},
+		{`echo 'COMPOSE_PROJECT_NAME="mine"' > .env; ./claim.sh; ./compose.sh down`, "works on mine.", false},
+		{`echo lb1 > active; SITE=$PWD lab/bin/active`, "No balancer of the lab", true},
+		{`NETWORKS="shop fd00::/64 172.30.0.0/16" ./claim.sh`, "shop has 172.30.0.0/16", true},
+		{`NETWORKS="shop 172.30.42.252/30" ./claim.sh`, "shop has 172.30.42.252/30", true},
+		{`NETWORKS="shop 172.30.41.0/24 172.30.43.0/24" ./claim.sh tandem; cat .env`, "NAME=tandem-lab\n", false},
+		{`NETWORKS="tandem-lab_site 172.30.42.0/24" ENTRYPOINT='["/usr/bin/tandem"]' ./claim.sh tandem`, "", false},
+		{`ENTRYPOINT=null ./claim.sh tandem`, "not Tandem's", true},
+	} {
+		out, err := command("", nil, "sh", "-ec", prepare+`eval "$2"`, "sh", t.TempDir(), c.script)
+		if (err != nil) != c.refuses || !strings.Contains(fmt.Sprint(out, err), c.want) {
+			t.Errorf("%s\nwant %q (refused: %v), got %q, %v", c.script, c.want, c.refuses, out, err)
+		}
+	}
+}
