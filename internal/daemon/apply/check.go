@@ -139,6 +139,23 @@ func openConnections(st *status.Status) (open []string) {
 	return open
 }
 
+// The limits of rollout.Health.Failing.
+const maxFailing, maxFailingPerPool = 200, 10
+
+// failedChecks returns the first backends that are down, but none that only waits for its first check.
+func failedChecks(pools []status.Pool) (all []rollout.FailedCheck) {
+	for _, p := range pools {
+		limit := min(len(all)+maxFailingPerPool, maxFailing)
+		for _, b := range p.Backends {
+			if b.State == status.BackendDown && b.BadChecks > 0 && len(all) < limit {
+				at := cmp.Or(b.Socket, b.Addr.String())
+				all = append(all, rollout.FailedCheck{Pool: p.Name, Backend: at, Why: b.Reason})
+			}
+		}
+	}
+	return all
+}
+
 // hasReports says whether the keeper and the proxy have both reported. Just after a start the status is young, but empty.
 func hasReports(st *status.Status, o *outline) bool {
 	keeper := len(st.Groups) > 0 || len(o.vips) == 0
@@ -189,6 +206,7 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 			h.Faults = append(h.Faults, fmt.Sprintf("there is no BGP session with %v", n.Addr))
 		}
 	}
+	h.Failing = failedChecks(st.Pools)
 	empty := map[string]bool{}
 	for _, p := range st.Pools {
 		if _, own := o.settle["pool."+p.Name]; own && !slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.State == status.BackendUp }) {

@@ -36,7 +36,7 @@ func NextStep(err error, rejected []string) error {
 	var restore []string
 	for _, path := range rejected {
 		err = fmt.Errorf("%w\nthe file that was refused is kept as %s", err, path+RejectedSuffix)
-		restore = append(restore, "sudo cp "+shellWord(path+RejectedSuffix)+" "+shellWord(path))
+		restore = append(restore, "sudo cp "+ShellWord(path+RejectedSuffix)+" "+ShellWord(path))
 	}
 	force := "--force applies it all the same"
 	if len(restore) > 0 {

@@ -204,16 +204,16 @@ type mergeText struct {
 func (r Review) mergeCommand(file, dir string, base, other mergeText) (string, error) {
 	dir = filepath.Join(config.AppliedDir(r.Home), dir)
 	err := errors.Join(makeDir(config.AppliedDir(r.Home), 0o711), makeDir(dir, 0o700))
-	command := "git merge-file " + shellWord(file)
+	command := "git merge-file " + ShellWord(file)
 	for _, t := range []mergeText{base, other} {
 		err = errors.Join(err, statefile.Replace(filepath.Join(dir, t.name), t.text, 0o600))
-		command += " " + shellWord(filepath.Join(dir, t.name))
+		command += " " + ShellWord(filepath.Join(dir, t.name))
 	}
 	return command, errors.Join(err, removeOthers(dir, []string{base.name, other.name}))
 }
 
-// shellWord quotes a path for a shell, if that is needed.
-func shellWord(path string) string {
+// ShellWord quotes a path for a shell, if that is needed.
+func ShellWord(path string) string {
 	if strings.Trim(strings.ToLower(path), "abcdefghijklmnopqrstuvwxyz0123456789/._-") == "" {
 		return path
 	}

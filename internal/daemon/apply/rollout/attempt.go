@@ -19,6 +19,7 @@ type attempt struct {
 	checked answers
 	heard   map[string]time.Time // when each balancer last answered
 	sayAt   map[string]time.Time // when to show next what each balancer waits for
+	noted   []FailedCheck
 }
 
 func (c *Coordinator) newAttempt(id string, force bool, before, checked answers) *attempt {
@@ -98,15 +99,17 @@ func (t *attempt) activate(node, sum string) error {
 			switch late := now.Sub(since) > report.Settle+warmup; {
 			case len(faults) == 0 && now.Sub(since) >= report.Settle:
 				t.Say(node + ": in effect")
+				t.noteFailing(node, a.Health)
 				if node == t.Self {
 					t.noteEmptyPools(newPools, a.Health)
 				}
 				return nil
 			case late && t.force:
 				t.Say(node + ": in effect, although " + strings.Join(faults, "; "))
+				t.noteFailing(node, a.Health)
 				return nil
 			case late:
-				return &UnhealthyError{node, faults}
+				return &UnhealthyError{node, faults, a.Health.failingSince(was.Health)}
 			}
 		} else if now.After(end) {
 			return fmt.Errorf("%s does not come to serve with the new version; its log may say why", node)
@@ -119,15 +122,22 @@ func (t *attempt) activate(node, sum string) error {
 
 // UnhealthyError says that a balancer serves worse with the new version. Order.Force accepts that.
 type UnhealthyError struct {
-	Node   string
-	Faults []string
+	Node    string
+	Faults  []string
+	Failing []FailedCheck
 }
 
-func (e *UnhealthyError) Error() string { return e.Node + ": " + strings.Join(e.Faults, "; ") }
+func (e *UnhealthyError) Error() string {
+	text := e.Node + ": " + strings.Join(e.Faults, "; ")
+	for _, c := range e.Failing {
+		text += "\n" + c.String()
+	}
+	return text
+}
 
 func (t *attempt) noteEmptyPools(pools []string, h Health) {
 	for _, name := range pools {
-		if slices.Contains(h.Faults, EmptyPool(name)) {
+		if h.isEmpty(name) {
 			t.Note(fmt.Sprintf("requests for the new pool %s fail until an app joins it: sudo tandem init --invite --pool %[1]s --app-port PORT", name))
 		}
 	}

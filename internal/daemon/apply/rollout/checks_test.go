@@ -1,0 +1,16 @@
+package rollout
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestAnOldFailureIsNamedOnlyIfItsPoolIsEmpty(t *testing.T) {
+	replica := FailedCheck{"db", "b", "it is a replica"}
+	last, added := FailedCheck{"api", "b", "timeout"}, FailedCheck{"web", "b", "connection refused"}
+	before := Health{Failing: []FailedCheck{last, {"db", "b", "timeout"}}}
+	now := Health{Faults: []string{EmptyPool("api")}, Failing: []FailedCheck{last, replica, added}}
+	if got, want := now.failingSince(before), []FailedCheck{added, last}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
