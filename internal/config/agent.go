@@ -522,7 +522,9 @@ func (c *agentChecker) apps(a *Agent, raw *rawAgent) {
 		a.Apps = append(a.Apps, app)
 	}
 	if len(raw.App) == 0 && a.Docker.Socket == "" && !c.partial {
-		c.add(position{file: cmp.Or(a.Path, "flags")}, "names no app to announce", "add [[app]] with pool and port, or give --pool and --port; or --docker for containers")
+		c.add(position{file: cmp.Or(a.Path, "flags")}, "names no app to announce",
+			"add [[app]] with pool and port, or give --pool and --port; or --docker for containers; "+
+				"or run 'sudo tandem init --invite --app-port PORT' on a balancer")
 	}
 }
 

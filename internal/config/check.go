@@ -414,25 +414,6 @@ func (c *checker) redirects(raw *rawConfig) {
 	}
 }
 
-// proxyLoops reports backends that are this balancer's own frontends, since requests would go in circles.
-func (c *checker) proxyLoops(raw *rawConfig) {
-	own := map[netip.AddrPort]bool{}
-	for _, v := range c.cfg.VIPs {
-		for _, f := range c.cfg.Frontends {
-			if v.Address.IsValid() && f.Addr().Port() != 0 && settings.Covers(f.Addr().Addr(), v.Address) {
-				own[netip.AddrPortFrom(v.Address, f.Addr().Port())] = true
-			}
-		}
-	}
-	for _, p := range raw.Pool {
-		for _, t := range p.Backends.V {
-			if ap, err := netip.ParseAddrPort(firstWord(t.V)); err == nil && own[ap] {
-				c.add(t.At, fmt.Sprintf("%s is a frontend of these balancers: requests would loop", ap), "give the app's own address")
-			}
-		}
-	}
-}
-
 // tracesPath is the default path of a collector for traces.
 const tracesPath = "/v1/traces"
 

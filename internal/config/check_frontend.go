@@ -26,7 +26,8 @@ import (
 // frontends checks all [[frontend]] tables. auths are the existing groups of users.
 func (c *checker) frontends(raws []*rawFrontend, auths map[string]settings.Auth) (all []settings.Frontend) {
 	if len(raws) == 0 && len(c.cfg.VIPs) == 0 && !c.partial { // a VIP may be for other services on this host
-		c.add(position{file: c.cfg.Path}, "there is neither a frontend nor a VIP: there would be nothing to do", "add [[frontend]] with listen and pool")
+		c.add(position{file: c.cfg.Path}, "there is neither a frontend nor a VIP: there would be nothing to do",
+			"add [[frontend]] with listen and pool; on a new machine, 'sudo tandem init' writes the file")
 	}
 	names := map[string]position{}
 	pools := map[string]bool{settings.StatsPool: true, settings.MetricsPool: true}

@@ -216,7 +216,8 @@ func readConfig(path string) ([]byte, error) {
 
 func readConfigRemedy(err error) string {
 	if os.IsNotExist(err) {
-		return "name the file with --config, or do without one: tandem lb --vip ADDRESS --pool NAME"
+		return "let 'sudo tandem init' write it, name the file with --config, " +
+			"or do without one: tandem lb --vip ADDRESS --pool NAME"
 	}
 	return deniedRemedy(err)
 }

@@ -1,0 +1,78 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+
+	"github.com/tandem-lb/tandem/internal/config/settings"
+)
+
+// proxyLoops reports backends that are this balancer's own frontends, since requests would go in circles.
+func (c *checker) proxyLoops(raw *rawConfig) {
+	own := map[netip.AddrPort]bool{}
+	for _, v := range c.cfg.VIPs {
+		for _, f := range c.cfg.Frontends {
+			if v.Address.IsValid() && f.Addr().Port() != 0 && settings.Covers(f.Addr().Addr(), v.Address) {
+				own[netip.AddrPortFrom(v.Address, f.Addr().Port())] = true
+			}
+		}
+	}
+	hosts := c.balancerHosts()
+	for _, pool := range slices.Sorted(maps.Keys(raw.Pool)) {
+		for _, t := range raw.Pool[pool].Backends.V {
+			if ap, err := netip.ParseAddrPort(firstWord(t.V)); err == nil && own[ap] {
+				c.add(t.At, fmt.Sprintf("%s is a frontend of these balancers: requests would loop", ap), "give the app's own address")
+			} else if f := c.frontendAt(firstWord(t.V), hosts, pool); f != nil {
+				// Only a warning: earlier releases load such a file, and a host in join need not be a balancer.
+				c.warn(t.At, fmt.Sprintf("%s is a balancer's own frontend %s, which uses this pool: requests would loop",
+					firstWord(t.V), f.Name), "give the app's own address and port")
+			}
+		}
+	}
+}
+
+// balancerHosts returns the names and addresses that the file gives for balancers.
+func (c *checker) balancerHosts() map[string]bool {
+	hosts := map[string]bool{"localhost": true}
+	for _, seed := range c.cfg.Cluster.Join {
+		if host, _, err := net.SplitHostPort(seed); err == nil {
+			seed = host
+		}
+		hosts[seed] = true
+	}
+	for name, n := range c.cfg.Nodes {
+		hosts[name], hosts[n.Advertise.String()] = true, true
+	}
+	for i := range c.cfg.Frontends {
+		hosts[c.cfg.Frontends[i].Addr().Addr().String()] = true
+	}
+	return hosts
+}
+
+// frontendAt returns the frontend that listens at a backend's address on one of these hosts, and sends to its pool; or nil.
+func (c *checker) frontendAt(backend string, hosts map[string]bool, pool string) *settings.Frontend {
+	host, port, _ := net.SplitHostPort(backend)
+	addr, _ := netip.ParseAddr(host) // it may be a name
+	if !hosts[host] && !addr.IsLoopback() {
+		return nil
+	}
+	for i := range c.cfg.Frontends {
+		f := &c.cfg.Frontends[i]
+		if f.Mode == "nat" || f.Mode == "forward" { // they take only what is sent to a VIP
+			continue
+		}
+		if at := f.Addr(); strconv.Itoa(int(at.Port())) == port && settings.Covers(at.Addr(), addr) && sendsTo(f, pool) {
+			return f
+		}
+	}
+	return nil
+}
+
+func sendsTo(f *settings.Frontend, pool string) bool {
+	_, byRule := protections(f)[pool]
+	return byRule || f.PlainPool == pool || slices.ContainsFunc(f.SNI, func(to [2]string) bool { return to[1] == pool })
+}
