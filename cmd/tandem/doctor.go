@@ -76,6 +76,9 @@ containers an agent would register, and why it would skip the others.`,
 				running.Complete(&want)
 				want.Routers = running.Routers()
 			}
+			if !balancer && !anySet(cluster) {
+				want.Unwritten = defaultConfig
+			}
 			want.BareChecks = collect.BareChecks(cfg, running)
 			found := doctor.Check(doctor.Collect(cmd.Context(), want, running, listen))
 			if opts.json {

@@ -144,6 +144,27 @@ func (f *finder) files() {
 	}
 }
 
+// edits looks for changes that were saved, and neither applied nor reloaded.
+func (f *finder) edits() {
+	s := setupOf(f.c)
+	if s.applying { // an apply writes the files before it loads them
+		return
+	}
+	load := "tandem reload"
+	if s.apply {
+		load = "tandem apply"
+	}
+	for _, v := range f.fresh() {
+		file := v.Status.Config.File
+		if file == nil || len(file.Changed) == 0 || len(file.Renewed) > 0 { // a renewal has its own note and advice
+			continue
+		}
+		do := "on " + v.Node + ", review them with '" + load + " --dry-run', then: " + load
+		f.addOn(v.Node, "edit-not-applied", false, do,
+			"%s has changes on disk that are not in effect, and a restart would load them: %s.", v.Node, names(file.Changed))
+	}
+}
+
 // gossipKeyFiles looks for a replacement of the gossip key that is not finished, and names its next step.
 func (f *finder) gossipKeyFiles() {
 	load := "tandem apply"

@@ -59,6 +59,7 @@ func Of(c status.Cluster) []Trouble {
 	f.nodes()
 	f.differences()
 	f.files()
+	f.edits()
 	f.gossipKeyFiles()
 	f.paths()
 	f.dependencies()

@@ -14,6 +14,19 @@ import (
 // checks lists all checks by subject.
 var checks = []func(Facts) []Finding{
 	capabilities, interfaces, owners, clonedHosts, vrrp, ports, peers, paths, running, configurations, clock, kernel, features, bareChecks, limits, managers, savedTables,
+	configured,
+}
+
+// configured only warns, since a script may check a host before it sets it up.
+func configured(f Facts) []Finding {
+	if f.Wanted.Unwritten == "" {
+		return nil
+	}
+	return []Finding{{
+		ID: "not-configured", Level: Warning, What: "there are no settings in " + f.Wanted.Unwritten,
+		Why: "the service does not start without them, and no VIP or peer was checked",
+		Fix: "on the first balancer, run 'sudo tandem init'; it prints the command for the next machine",
+	}}
 }
 
 // The capabilities that a keeper needs, by number (capabilities(7)).

@@ -183,6 +183,7 @@ var faults = []struct {
 	{"certificate-expires", Error, served, func(f *Facts) {
 		f.Running.own().Certificates = []status.Certificate{{Names: []string{"a.example.com"}, NotAfter: time.Unix(1, 0)}}
 	}, "has expired"},
+	{"not-configured", Warning, served, func(f *Facts) { f.Wanted.Unwritten = "tandem.toml" }, "sudo tandem init"},
 	{"would-not-start", Error, served, func(f *Facts) { f.peer().Status.Config.File = &status.File{State: status.FileBroken} }, "lb2 would not start"},
 	{"no-io-uring", Note, healthy, func(f *Facts) { f.NoRing = "a seccomp profile" }, "a seccomp profile refuses"},
 	{"tables-saved", Warning, healthy, func(f *Facts) { f.SavedRulesets = []string{"/etc/nftables.conf"} }, "/etc/nftables.conf"},

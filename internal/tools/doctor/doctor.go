@@ -67,6 +67,8 @@ type Wanted struct {
 	Voters     bool     // the policy is "safety"
 	Forward    bool     // a frontend has mode "forward"
 	NAT        bool     // one has mode "nat"
+
+	Unwritten string // the default file, if neither it nor anything else configures a balancer
 }
 
 // Router is a [[vrrp]] of the configuration.
