@@ -2,8 +2,8 @@ package membership
 
 import (
 	"net"
-	"slices"
-	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/container"
 )
 
 // NetworkIsUp reports whether it is safe to choose the advertised address now: it is given, or the host has a route to a
@@ -40,14 +40,9 @@ func (s hostNetwork) reaches(seeds []string, uplink bool) bool {
 	return false
 }
 
-// guestBridges begin the names of the interfaces that lead only to this host's containers and virtual machines.
-var guestBridges = []string{"docker", "br-", "podman", "cni", "virbr", "lxcbr", "lxdbr", "incusbr"}
-
-// hasIPv4Uplink reports whether any other interface has an IPv4 address.
+// hasIPv4Uplink reports whether an interface that leads to other hosts has an IPv4 address.
 func hasIPv4Uplink() bool {
-	own, _ := addrsOf(func(i net.Interface) bool {
-		return !slices.ContainsFunc(guestBridges, func(prefix string) bool { return strings.HasPrefix(i.Name, prefix) })
-	})
+	own, _ := addrsOf(func(i net.Interface) bool { return !container.IsBridge(i.Name) })
 	best, _ := bestOf(own)
 	return best.Is4()
 }

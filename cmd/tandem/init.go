@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
@@ -49,6 +50,7 @@ nothing, and never overwrites existing settings.`,
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
 			s.Out, s.UnitDir = cmd.OutOrStdout(), filepath.Dir(defaultConfig)
+			s.Socket = api.DefaultSocket
 			s.Apply = func(ctx context.Context, socket, file string) error { return applyInvitation(ctx, s.Out, socket, file) }
 			var err error
 			if join {

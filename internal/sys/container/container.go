@@ -1,4 +1,4 @@
-// Package container tells whether a container ends with this process.
+// Package container tells whether a container ends with this process, and which interfaces lead only to containers.
 package container
 
 import (

@@ -155,7 +155,7 @@ func TestInitSaysHowToChooseAnotherNetwork(t *testing.T) {
 	t.Log(said)
 	printed := func(pattern string) string { return regexp.MustCompile(pattern).FindString(said) }
 	typed("lb2", printed(`echo tandem-.*`)+" --dir "+t.TempDir(), "10.0.2.15, which is this machine's own address")
-	typed("lb1", "sudo tandem init --vip 192.168.42.42"+first, "remove that file and repeat this command")
+	typed("lb1", "sudo tandem init --vip 192.168.42.42"+first, "start over, do this and repeat the command")
 
 	again := typed("lb1", printed(`sudo rm .*`)+"; "+printed(`sudo tandem init --interface [^#]*`)+"--wait 0", "VIP 192.168.42.254 on eth0")
 	alone := typed("web1", "sudo tandem init --wait 0 --dir "+t.TempDir(), "is written")

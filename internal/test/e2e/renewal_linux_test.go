@@ -59,7 +59,7 @@ func (p *tlsPair) curl(served bool, flags ...string) {
 	}
 }
 
-func (p *tlsPair) statusSays(text string) {
+func (p *applyPair) statusSays(text string) {
 	p.t.Helper()
 	p.until("the status says "+text, func() (bool, string) {
 		out, err := p.tandem("lb1", "status")

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/tandem-lb/tandem/internal/sys/container"
 )
 
 // candidates is how many addresses are tried, one after the other.
@@ -23,7 +25,7 @@ func Home(name string) (Interface, netip.Prefix, error) {
 	var f Facts
 	var found []Interface
 	var nets []netip.Prefix
-	for _, i := range interfacesHere(&f) {
+	for _, i := range container.BridgesLast(interfacesHere(&f), func(i Interface) string { return i.Name }) {
 		at := slices.IndexFunc(i.Addrs, func(p netip.Prefix) bool {
 			return p.Addr().Is4() && p.Bits() < 31 && !p.Addr().IsLinkLocalUnicast()
 		})

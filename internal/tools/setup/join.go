@@ -22,13 +22,8 @@ func (s *Setup) Join(ctx context.Context, in io.Reader) error {
 	if s.AppPort != 0 {
 		return s.joinApp(ctx, in)
 	}
-	if err := s.checkNoConfig(); err != nil {
+	if err := s.checkUnused(ctx, gossipName, balancerName); err != nil {
 		return err
-	}
-	for _, name := range []string{gossipName, balancerName} {
-		if _, err := os.Stat(s.path(name)); err == nil {
-			return fmt.Errorf("%s already exists, and stays as it is; remove it if it is not used", s.path(name))
-		}
 	}
 	files, first, err := s.fetch(ctx, in)
 	if err != nil {

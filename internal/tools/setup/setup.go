@@ -34,6 +34,7 @@ const (
 type Setup struct {
 	Dir            string // of the configuration and the keys
 	UnitDir        string // the directory in which systemd's unit expects them
+	Socket         string // of a balancer whose configuration names no other
 	VIP, Interface string // "": they are found
 	Pool           string
 	AppPort        uint16        // the invited machine has an app on this port; 0: it is a balancer
@@ -55,16 +56,6 @@ func (s *Setup) printf(format string, args ...any) { fmt.Fprintf(s.Out, format+"
 
 // packageTemplates is the folder of the files with only comments that the package puts in the place of configurations.
 const packageTemplates = "/usr/share/tandem/"
-
-// checkNoConfig makes sure that there is no configuration of a balancer yet.
-func (s *Setup) checkNoConfig() error {
-	there, err := s.hasSettings(configName)
-	if there {
-		return fmt.Errorf("%s already exists, and stays as it is; 'tandem init --invite' gives it to another balancer\n"+
-			"to start over, as with another network or VIP, remove that file and repeat this command", s.path(configName))
-	}
-	return err
-}
 
 // hasSettings reports whether a file exists and has more than comments.
 func (s *Setup) hasSettings(name string) (bool, error) {

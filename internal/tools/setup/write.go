@@ -12,8 +12,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/sys/container"
 	"github.com/tandem-lb/tandem/internal/tools/color"
-
 	"github.com/tandem-lb/tandem/internal/tools/doctor"
 )
 
@@ -22,8 +22,12 @@ const wireTime = 1200 * time.Millisecond
 
 // Write creates the configuration and the keys.
 func (s *Setup) Write(ctx context.Context) error {
-	if err := s.checkNoConfig(); err != nil {
+	if err := s.checkUnused(ctx); err != nil {
 		return err
+	}
+	if s.Wait > 0 && s.isInUse(ctx) { // the invitation would apply the new file to the running site
+		return fmt.Errorf("a balancer still runs with the settings that were in %s; put that file back\n%s",
+			s.path(configName), s.howToStartOver(true, nil))
 	}
 	if vip, err := netip.ParseAddr(s.VIP); err == nil && vip.Is6() {
 		return fmt.Errorf("--vip %s: this command sets up only IPv4; %s", vip, doctor.IPv6ByHand)
@@ -105,7 +109,7 @@ type network struct {
 
 func networks() (found []network) {
 	all, _ := net.Interfaces() // doctor.Home reports if there are none
-	for _, i := range all {
+	for _, i := range container.BridgesLast(all, func(i net.Interface) string { return i.Name }) {
 		if _, subnet, err := doctor.Home(i.Name); err == nil {
 			found = append(found, network{i.Name, subnet})
 		}

@@ -1,0 +1,69 @@
+package e2e
+
+import (
+	"net/netip"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/lab"
+)
+
+func TestTheFirstEditsGetAnAnswer(t *testing.T) {
+	p := newApplyPair(newSite(t))
+	p.conf += "[pool.api]\n"
+	for _, lb := range balancers {
+		p.put(p.file(lb), p.conf)
+	}
+	p.ready()
+	edit := func(pool string) { p.put(p.file("lb1"), p.conf+pool+"\n") }
+
+	edit(`backends = ["192.168.42.21:3001"]`)
+	p.statusSays("lb1 has changes on disk that are not in effect")
+	p.run("lb1", "192.168.42.21:3001 of pool api fails its check: no connection: connection refused; the pool", "apply")
+
+	const corrected = `backends = ["192.168.42.21:3000"]`
+	edit(corrected)
+	said := p.run("lb1", "is in effect", "apply")
+	p.agreed()
+	status, _ := p.tandem("lb1", "status")
+	if strings.Contains(said, "fails its check") || strings.Contains(status, "changes on disk") {
+		t.Errorf("all is well, but it says:\n%s%s", said, status)
+	}
+
+	edit(corrected + "\n" + `check = { http = "/missing", fall = 1 }`)
+	p.refused("lb1", "of pool api fails its check: GET /missing: status 404", "apply")
+}
+
+func TestInitSaysOnceHowToStartOver(t *testing.T) {
+	p := newApplyPair(newSite(t))
+	p.ready()
+	p.run("lb1", "is in effect", "apply")
+	p.put(p.dirs["lb1"]+"/gossip.key", key('b'))
+	command := os.Getenv(binaryVar) + " init --dir " + p.dirs["lb1"]
+
+	said := p.typedInShell("lb1", command+" --join")
+	t.Log(said)
+	advice := regexp.MustCompile(`(?s)tandem apply.*systemctl stop tandem.*sudo (rm [^\n]*)`).FindStringSubmatch(said)
+	if advice == nil {
+		t.Fatal("it does not say to apply a change, or else to stop the balancer and remove its files")
+	}
+	if left := p.typedInShell("lb1", advice[1]+"; ls "+p.dirs["lb1"]); strings.TrimSpace(left) != "" {
+		t.Errorf("its command leaves %s", left)
+	}
+	p.refused("lb1", "a balancer still runs", "init", "--dir", p.dirs["lb1"], "--wait", "1ms")
+}
+
+func TestInitListsBridgesOfContainersLast(t *testing.T) {
+	s := newSiteOn(t, lab.Config{Segments: []string{"lan", "office", "uplink"}})
+	s.typedInShell("lb1", "PATH=/sbin; ip link set eth0 down; ip link set eth0 name docker0 up")
+	s.must(s.hosts["lb1"].Attach("office", netip.MustParsePrefix("10.0.1.15/24")))
+	s.must(s.hosts["lb1"].Attach("uplink", netip.MustParsePrefix("10.0.2.15/24")))
+	for _, route := range []string{"", "/sbin/ip route add default via 10.0.2.2; "} {
+		said := s.typedInShell("lb1", route+os.Getenv(binaryVar)+" init --wait 0 --dir "+t.TempDir())
+		if !regexp.MustCompile(`(?s)eth1.*docker0 [(-]`).MatchString(said) {
+			t.Errorf("want eth1 before docker0:\n%s", said)
+		}
+	}
+}
