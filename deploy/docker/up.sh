@@ -32,6 +32,6 @@ cat << END
 
 The site is $site, and its status page $page.
 Both lead to the VIP, 172.30.42.42.
-This shows a failover: deploy/demo/failover.sh docker
+Keep the site open in a browser, and watch it fail over: deploy/demo/failover.sh docker
 This ends it: deploy/docker/compose.sh down
 END

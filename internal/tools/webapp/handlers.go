@@ -34,6 +34,7 @@ type Answer struct {
 	Remote        string `json:"remote"` // the other end of the connection: the balancer
 	ForwardedFor  string `json:"forwarded_for"`
 	ForwardedPort string `json:"forwarded_port"`
+	Balancer      string `json:"balancer,omitempty"` // its name, if it sends X-Balancer
 }
 
 // Uploaded is the body of /upload.
@@ -71,6 +72,7 @@ func (a *app) counted(h func(http.ResponseWriter, *http.Request, Answer)) http.H
 			Method: r.Method, Host: r.Host, Proto: r.Proto, Remote: r.RemoteAddr,
 			ForwardedFor:  strings.Join(r.Header.Values("X-Forwarded-For"), ", "),
 			ForwardedPort: r.Header.Get("X-Forwarded-Port"),
+			Balancer:      r.Header.Get("X-Balancer"),
 		})
 	}
 }

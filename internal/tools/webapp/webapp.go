@@ -1,7 +1,7 @@
 // Package webapp is a small web application. The demo, the lab and the tests put it behind a balancer. Its answers
 // contain its name and what it saw of the client.
 //
-//	/          name, process id, number of requests, X-Forwarded-For; a page for browsers
+//	/          name, process id, number of requests, X-Forwarded-For; for browsers, a page that follows failovers
 //	/whoami    the same and more, as JSON ([Answer])
 //	/healthz   "ok"; is not counted
 //	/slow      the same as /, after ?ms= milliseconds

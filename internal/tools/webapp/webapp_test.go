@@ -76,8 +76,11 @@ func TestTheRootTellsWhoAnsweredAndForWhom(t *testing.T) {
 
 func TestABrowserGetsAPageAndNoScriptOfAStranger(t *testing.T) {
 	url, _ := start(t, Config{Name: "s1"})
-	res, body := do(t, "GET", url+"/", "", "Accept", "text/html,*/*", "X-Forwarded-For", "<script>")
-	if !strings.HasPrefix(res.Header.Get("Content-Type"), "text/html") || !strings.Contains(body, "<h1>s1</h1>") || strings.Contains(body, "<script>") {
+	res, body := do(t, "GET", url+"/", "", "Accept", "text/html,*/*", "X-Forwarded-For", "<script>", "X-Balancer", "<lb1>")
+	if !strings.Contains(body, `id="balancer">&lt;lb1&gt;<`) {
+		t.Errorf("the page does not name the balancer:\n%s", body)
+	}
+	if !strings.HasPrefix(res.Header.Get("Content-Type"), "text/html") || !strings.Contains(body, `id="app">s1<`) || strings.Contains(body, "<script>") {
 		t.Errorf("%v\n%s", res.Header, body)
 	}
 }
