@@ -3,8 +3,11 @@
 set -eu
 cd "$(dirname "$0")"
 arch=$(docker version -f '{{.Server.Arch}}')
-echo "Building Tandem. The first time, that takes some minutes."
-CGO_ENABLED=0 GOOS=linux GOARCH=$arch go build -trimpath -ldflags "-s -w" -o tandem ../../cmd/tandem
+echo "Compiling Tandem. The first time, that takes some minutes; Go lists each package as it gets to it."
+# These are the flags of deploy/release, so that each build reuses what the other has compiled.
+CGO_ENABLED=0 GOOS=linux GOARCH=$arch \
+	go build -v -trimpath -gcflags=all=-dwarf=false -ldflags "-s -w" -o tandem ../../cmd/tandem
+echo "Building the image."
 docker build -q -t tandem .
 
 # Docker would create these folders as root, and then only root could empty them. A balancer lacks root's right to write

@@ -165,8 +165,9 @@ func (r *release) epoch() []string {
 
 // compile builds Tandem for a system.
 func compile(file, system, architecture string) error {
-	fmt.Fprintf(os.Stderr, "compiling for %s/%s\n", system, architecture)
-	_, err := run([]string{"GOOS=" + system, "GOARCH=" + architecture}, "go", "build", "-buildvcs=true", "-ldflags=-s -w", "-o", file, "./cmd/tandem")
+	fmt.Fprintf(os.Stderr, "compiling for %s/%s; the first time, that takes some minutes\n", system, architecture)
+	_, err := run([]string{"GOOS=" + system, "GOARCH=" + architecture},
+		"go", "build", "-v", "-buildvcs=true", "-ldflags=-s -w", "-o", file, "./cmd/tandem")
 	return err
 }
 

@@ -1,6 +1,10 @@
 package main
 
-import "testing"
+import (
+	"os"
+	"strings"
+	"testing"
+)
 
 func TestLinksLeadToWhereTheirTargetsAreInstalled(t *testing.T) {
 	for text, want := range map[string]string{
@@ -21,5 +25,12 @@ func TestAVersionBeforeAReleaseSortsBeforeIt(t *testing.T) {
 	r := release{Version: "1.2.4-0.20261130144954-c453f47aa001"}
 	if got, want := r.packageVersion(), "1.2.4~0.20261130144954.c453f47aa001"; got != want {
 		t.Errorf("%s, want %s", got, want)
+	}
+}
+
+func TestTheDockerLabSharesTheBuildCache(t *testing.T) {
+	script, err := os.ReadFile("../docker/build.sh")
+	if flags := strings.TrimPrefix(goSettings[0], "GOFLAGS="); !strings.Contains(string(script), flags) {
+		t.Errorf("build.sh does not compile with %s (%v)", flags, err)
 	}
 }

@@ -5,6 +5,7 @@ set -eu
 cd "$(dirname "$0")"
 ../claim.sh tandem tandem-lab tandem-lab-web
 ../build.sh
+echo "Building the teaching image. The first time, that downloads Debian and HAProxy."
 docker build -q -t tandem-lab --build-arg LAB_BASE --build-arg "STUDENT_GID=$(id -g)" .
 # Apps do not run as root. They read the gossip key as members of this group, which compose.yaml gives them.
 docker run --rm -v "$PWD/../keys/gossip.key:/key" --entrypoint sh tandem-lab -c 'chgrp 61900 /key && chmod 640 /key'
