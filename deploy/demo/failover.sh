@@ -197,6 +197,16 @@ measure() {
 		END { printf "%.0f %d %d\n", outage * 1000, failed, requests }' "$logs/client"
 }
 
+# stalled FIRST LAST: for how many percent of the time of these lines the client was more than 20 ms behind its schedule.
+# It waits for no answer, so only a busy host can hold it up.
+stalled() {
+	sed -n "$1,$2p" "$logs/client" | LC_ALL=C sort -n | LC_ALL=C awk -v interval="$interval" '
+		NR > 1 { gap = ($1 - before) * 1000; all += gap }
+		gap > interval + 20 { late += gap - interval - 20 }
+		{ before = $1 }
+		END { printf "%.0f\n", all ? 100 * late / all : 0 }'
+}
+
 lines() { echo $(($(wc -l < "$logs/client"))); } # the wc of macOS pads its number
 
 served() { [[ $(tail -n 1 "$logs/client") == *\ [23]?? ]]; }
@@ -236,14 +246,20 @@ shielded() {
 
 # report prints a row for each step that has begun.
 report() {
-	local i outage failed requests
+	local i outage failed requests percent busy=''
 	marks+=("$(lines)")
 	printf '\n%-12s %-17s %9s %8s\n' step active "outage ms" "failed of requests"
 	for i in "${!moves[@]}"; do
 		read -r outage failed requests < <(measure $((marks[i] + 1)) "${marks[i + 1]}")
 		# printf pads by bytes, so the arrows go in afterwards.
 		printf '%-12s %-17s %9d %8d of %-8d\n' "${steps[i]}" "${moves[i]}" "$outage" "$failed" "$requests" | sed 's/>/→/g'
+		percent=$(stalled $((marks[i] + 1)) "${marks[i + 1]}")
+		((percent <= 5)) || busy+=", ${steps[i]} ($percent %)"
 	done
+	if [[ -n $busy ]]; then
+		echo "This host was too busy to judge these steps, since even the client stood still for part of them:${busy#,}."
+		echo "Try again when less is running."
+	fi
 	[[ -z $unfinished ]] || echo "The step $unfinished was cut short, so its row does not say what it costs."
 	read -r outage failed requests < <(measure $((warm_up + 1)) "${marks[0]}")
 	((failed == 0)) || echo "Before the first step, $failed of $requests requests failed, with an outage of $outage ms."
