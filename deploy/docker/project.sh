@@ -7,7 +7,8 @@ fail() { printf '%s\n' "$@" >&2 && exit 1; }
 # sort_containers PROJECT sets own to its containers that come from this folder's compose.yaml, and foreign to the rest.
 sort_containers() {
 	own='' foreign='' label=com.docker.compose.project
-	containers=$(docker ps -a -f "label=$label=$1" \
+	# Compose ignores a container without the second label: that has only inherited the first from its image.
+	containers=$(docker ps -a -f "label=$label=$1" -f label=com.docker.compose.oneoff \
 		--format "{{.Names}}|{{.Label \"$label.config_files\"}}|{{.Label \"$label.working_dir\"}}")
 	while IFS='|' read -r container files folder; do
 		[ -n "$container" ] || continue
