@@ -311,7 +311,7 @@ func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
 	debug.FreeOSMemory() // frees memory after reading a large configuration
 	tuneRuntime()
 	if err := children.RaisePriority(); err != nil {
-		k.log.Info("adverts may be late on a busy machine: there is no real-time priority; CAP_SYS_NICE or RLIMIT_RTPRIO grants it", "err", err)
+		k.log.Info("adverts may be late on a busy machine: there is no real-time priority", "err", err)
 	}
 	l := k.loop
 	err := k.runLoop(ctx, force, func(work context.Context, g *errgroup.Group) { k.startHostJobs(work, g, force) })

@@ -13,11 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bestNice is the highest ordinary priority.
-const bestNice = -20
-
 // RaisePriority gives all threads of this process the lowest real-time priority. Threads started later inherit it. If real-time
-// priority is not allowed, they get the highest ordinary priority, and the error says why.
+// priority is not allowed, they keep their priority, and the error says what would allow it.
+//
+// A negative nice value is no substitute. The proxy shares this process's control group, and on a busy host it then
+// fails more requests than the punctual adverts save.
 //
 // All threads must have the same priority. In a test only the sender had a higher one. The kernel's trace of a busy
 // machine showed that the sender woke up and took the processor from a thread that was scanning the sender's own stack
@@ -27,15 +27,15 @@ const bestNice = -20
 func RaisePriority() error {
 	usualPriority()
 	lowest := &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_RR, Priority: 1}
-	rr := eachThread(func(id int) error { return unix.SchedSetAttr(id, lowest, 0) })
-	if rr == nil {
+	switch err := eachThread(func(id int) error { return unix.SchedSetAttr(id, lowest, 0) }); {
+	case err == nil:
 		return nil
+	case hasCap(unix.CAP_SYS_NICE):
+		return fmt.Errorf("SCHED_RR: %w, although CAP_SYS_NICE is granted; "+
+			"the control group may have no real-time budget, or a sandbox may forbid it", err)
+	default:
+		return fmt.Errorf("SCHED_RR: %w; CAP_SYS_NICE or RLIMIT_RTPRIO grants it", err)
 	}
-	rr = fmt.Errorf("SCHED_RR: %w", rr)
-	if err := eachThread(func(id int) error { return unix.Setpriority(unix.PRIO_PROCESS, id, bestNice) }); err != nil {
-		return fmt.Errorf("%w, and nice %d: %w", rr, bestNice, err)
-	}
-	return rr
 }
 
 // Again executes this program again in this process, with env and with the priority that it was started with. It returns

@@ -9,9 +9,11 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
+	"unsafe"
 
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
@@ -61,6 +63,33 @@ func TestAllThreadsOfTheKeeperComeFirstAndItsChildrenDoNot(t *testing.T) {
 	if got := policy(t, cmd.Process.Pid); got != usual {
 		t.Errorf("a child has policy and priority %v, want %v", got, usual)
 	}
+}
+
+// A filter refuses the call here, as a container without a real-time budget does.
+func TestWithoutRealTimePriorityTheKeeperStaysLevelWithItsProxy(t *testing.T) {
+	refuse := []unix.SockFilter{
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the call
+		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: unix.SYS_SCHED_SETATTR, Jf: 1},
+		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ERRNO | uint32(unix.EPERM)},
+		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW},
+	}
+	program := &unix.SockFprog{Len: uint16(len(refuse)), Filter: &refuse[0]}
+	onThrowawayThread(func() {
+		unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+		_, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, 0, uintptr(unsafe.Pointer(program)))
+		if errno != 0 {
+			t.Error(errno)
+			return
+		}
+		before, _ := unix.Getpriority(unix.PRIO_PROCESS, 0)
+		err := RaisePriority()
+		if after, _ := unix.Getpriority(unix.PRIO_PROCESS, 0); after != before {
+			t.Errorf("the nice value has changed by %d", before-after)
+		}
+		if granted := hasCap(unix.CAP_SYS_NICE); err == nil || strings.Contains(err.Error(), "is granted") != granted {
+			t.Errorf("CAP_SYS_NICE is granted: %v, but the error is: %v", granted, err)
+		}
+	})
 }
 
 // sleeperVar makes the test program a process with several threads, which says that it is ready and then sleeps.
