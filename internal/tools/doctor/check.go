@@ -13,8 +13,8 @@ import (
 
 // checks lists all checks by subject.
 var checks = []func(Facts) []Finding{
-	capabilities, interfaces, owners, clonedHosts, vrrp, ports, peers, paths, running, configurations, clock, kernel, features, bareChecks, limits, managers, savedTables,
-	configured,
+	configured, capabilities, interfaces, owners, clonedHosts, vrrp, ports, peers, paths, running, configurations,
+	clock, kernel, features, bareChecks, limits, managers, savedTables,
 }
 
 // configured only warns, since a script may check a host before it sets it up.
