@@ -13,8 +13,8 @@ docker build -q -t tandem .
 # Docker would create these folders as root, and then only root could empty them. A balancer lacks root's right to write
 # anywhere, so its folder is open to all, inside one that keeps the host's other users out.
 mkdir -p keys
-if [ ! -e run ]; then
-	mkdir -m 700 run
+if [ ! -e run ] && [ "$(id -u)" != 0 ]; then
+	mkdir -m 744 run # another user's 'docker build' must be able to list it
 	mkdir -m 1777 run/lb1 run/lb2
 fi
 
