@@ -197,7 +197,7 @@ measure() {
 		END { printf "%.0f %d %d\n", outage * 1000, failed, requests }' "$logs/client"
 }
 
-# stalled FIRST LAST: for how many percent of the time of these lines the client was more than 20 ms behind its schedule.
+# stalled FIRST LAST: for how many percent of the time of these lines the client was over 20 ms behind its schedule.
 # It waits for no answer, so only a busy host can hold it up.
 stalled() {
 	sed -n "$1,$2p" "$logs/client" | LC_ALL=C sort -n | LC_ALL=C awk -v interval="$interval" '

@@ -25,7 +25,8 @@ func (c *checker) proxyLoops(raw *rawConfig) {
 	for _, pool := range slices.Sorted(maps.Keys(raw.Pool)) {
 		for _, t := range raw.Pool[pool].Backends.V {
 			if ap, err := netip.ParseAddrPort(firstWord(t.V)); err == nil && own[ap] {
-				c.add(t.At, fmt.Sprintf("%s is a frontend of these balancers: requests would loop", ap), "give the app's own address")
+				c.add(t.At, fmt.Sprintf("%s is a frontend of these balancers: requests would loop", ap),
+					"give the app's own address")
 			} else if f := c.frontendAt(firstWord(t.V), hosts, pool); f != nil {
 				// Only a warning: earlier releases load such a file, and a host in join need not be a balancer.
 				c.warn(t.At, fmt.Sprintf("%s is a balancer's own frontend %s, which uses this pool: requests would loop",
@@ -53,7 +54,7 @@ func (c *checker) balancerHosts() map[string]bool {
 	return hosts
 }
 
-// frontendAt returns the frontend that listens at a backend's address on one of these hosts, and sends to its pool; or nil.
+// frontendAt returns the frontend at a backend's address on one of these hosts, if it sends to its pool; or nil.
 func (c *checker) frontendAt(backend string, hosts map[string]bool, pool string) *settings.Frontend {
 	host, port, _ := net.SplitHostPort(backend)
 	addr, _ := netip.ParseAddr(host) // it may be a name

@@ -25,8 +25,8 @@ func (c FailedCheck) sameBackend(o FailedCheck) bool {
 
 func (h Health) isEmpty(pool string) bool { return slices.Contains(h.Faults, EmptyPool(pool)) }
 
-// failingSince returns the first checks that an operator must hear of: those that have begun to fail, and then the others
-// that leave a pool empty.
+// failingSince returns the first checks that an operator must hear of: those that have begun to fail, and then the
+// others that leave a pool empty.
 func (h Health) failingSince(before Health) []FailedCheck {
 	var begun, lasting []FailedCheck
 	for _, c := range h.Failing {
