@@ -97,6 +97,10 @@ var subcommands = []subcommand{
 		peers:    []string{"haproxy", "nginx", "caddy", bareRelay}, needs: proxyMissing, run: runProxies,
 	},
 	{
+		name: "transfers", flags: "n scenario part tandem before",
+		defaults: transferDefaults(), needs: transfersMissing, run: runTransfers,
+	},
+	{
 		name: "checks", flags: "json n for scenario peer tandem before",
 		defaults: options{n: 3, duration: 3 * time.Second, scenarios: []string{"tcp", "http"}},
 		peers:    []string{"haproxy"}, needs: needChecksPeers, run: measureChecks,
@@ -135,7 +139,7 @@ func (o *options) flagSet(c *subcommand) *flag.FlagSet {
 	all.Uint64Var(&o.seed, "seed", uint64(time.Now().Unix()), "seed for random events and their times")
 	all.StringVar(&o.logs, "logs", "", "`path` for the daemons' logs: a file for soak and docker, otherwise a folder")
 	all.StringVar(&o.tandem, "tandem", "", "`binary` to measure (default: built from this source tree)")
-	all.StringVar(&o.before, "before", "", "another Tandem `binary` to compare with")
+	all.StringVar(&o.before, "before", "", "another Tandem `binary` to compare with; transfers takes several, with commas")
 	all.StringVar(&o.recipes, "recipes", "docs/recipes", "`folder` of the recipes that configure the balancers")
 	all.BoolVar(&o.check, "check", false, "fail if Tandem breaks a promise that does not depend on the machine's speed")
 	all.IntVar(&o.sites, "sites", 1, "with --check, the number of sites to run in parallel")

@@ -28,6 +28,8 @@ const (
 	steadyStep  = 100 * time.Millisecond
 )
 
+const needsCgroups = "a cap needs cgroups that can be written (run as root, outside of containers)"
+
 // A cappedTrial is the clients and the backend of a scenario with a cap. They run in this process, on a second host.
 type cappedTrial struct {
 	farTrial
@@ -43,7 +45,7 @@ func measureCapped(ctx context.Context, l *lab.Lab, near *lab.Host, s scenario, 
 	}
 	group, err := testenv.NewMemoryCgroup(memoryCap)
 	if err != nil {
-		return t, fmt.Errorf("a cap needs cgroups that can be written (run as root, outside of containers): %w", err)
+		return t, fmt.Errorf("%s: %w", needsCgroups, err)
 	}
 	defer func() { err = errors.Join(err, near.PowerOff(), removeGroup(string(group))) }()
 	c := &cappedTrial{farTrial: farTrial{scenario: s, host: other}, received: make([]atomic.Int64, s.conns), cut: make([]atomic.Bool, s.conns)}
@@ -85,11 +87,13 @@ func (c *cappedTrial) newBackend(ctx context.Context) *http.Server {
 		i, _ := strconv.Atoi(r.PathValue("i"))
 		c.readSteadily(ctx, i, r.Body)
 	})
-	// All hosts of a lab share net.ipv4.tcp_mem, which the backend's own buffers must not use up.
-	return &http.Server{Handler: mux, ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
-		conn.(*net.TCPConn).SetWriteBuffer(128 << 10)
-		return ctx
-	}}
+	return &http.Server{Handler: mux, ConnContext: limitWriteBuffer}
+}
+
+// limitWriteBuffer keeps a backend's own buffers from using up net.ipv4.tcp_mem, which all hosts of a lab share.
+func limitWriteBuffer(ctx context.Context, conn net.Conn) context.Context {
+	conn.(*net.TCPConn).SetWriteBuffer(128 << 10)
+	return ctx
 }
 
 func (c *cappedTrial) readSteadily(ctx context.Context, i int, body io.Reader) {

@@ -88,36 +88,38 @@ func (p proxyUnderTest) supports(s scenario) bool {
 	return true
 }
 
-func proxiesUnderTest(o options) []proxyUnderTest {
-	tandem := func(name, binary string) proxyUnderTest {
-		return proxyUnderTest{name, func(dir string, s scenario) ([]string, error) {
-			file := filepath.Join(dir, "tandem.toml")
-			switch {
-			case s.large:
-				return []string{binary, "lb", "--config", file}, writeLargeConf(dir, 0)
-			case !s.tls && !s.tcp && !s.site && !s.capped && s.loops == 0:
-				return append([]string{binary}, tandemProxyArgs()...), nil
-			}
-			return []string{binary, "lb", "--config", file}, os.WriteFile(file, []byte(tandemProxyConf(dir, s)), 0o644)
-		}}
+func tandemUnderTest(name, binary string) proxyUnderTest {
+	return proxyUnderTest{name, func(dir string, s scenario) ([]string, error) {
+		file := filepath.Join(dir, "tandem.toml")
+		switch {
+		case s.large:
+			return []string{binary, "lb", "--config", file}, writeLargeConf(dir, 0)
+		case !s.tls && !s.tcp && !s.site && !s.capped && s.loops == 0:
+			return append([]string{binary}, tandemProxyArgs()...), nil
+		}
+		return []string{binary, "lb", "--config", file}, os.WriteFile(file, []byte(tandemProxyConf(dir, s)), 0o644)
+	}}
+}
+
+func haproxyArgs(dir string, s scenario) ([]string, error) {
+	file := filepath.Join(dir, "haproxy.cfg")
+	argv := []string{haproxyPath, "-q", "-db", "-f", file}
+	if s.site || s.shared {
+		argv = []string{"/bin/sh", "-c", "exec \"$@\" >" + accessLogPath(dir), "sh", haproxyPath, "-q", "-db", "-f", file}
 	}
-	out := []proxyUnderTest{tandem(ourProxy, tandemPath())}
+	return argv, os.WriteFile(file, []byte(haproxyProxyConf(dir, s)), 0o644)
+}
+
+func proxiesUnderTest(o options) []proxyUnderTest {
+	out := []proxyUnderTest{tandemUnderTest(ourProxy, tandemPath())}
 	for _, p := range o.peers {
 		switch p {
 		case beforeProxy:
-			out = append(out, tandem(p, o.before))
+			out = append(out, tandemUnderTest(p, o.before))
 		case bareRelay:
 			out = append(out, proxyUnderTest{p, func(string, scenario) ([]string, error) { return []string{"/proc/self/exe", bareArg}, nil }})
 		case "haproxy":
-			out = append(out, proxyUnderTest{p, func(dir string, s scenario) ([]string, error) {
-				file := filepath.Join(dir, "haproxy.cfg")
-				argv := []string{haproxyPath, "-q", "-db", "-f", file}
-				if s.site || s.shared {
-					argv = []string{"/bin/sh", "-c", "exec \"$@\" >" + accessLogPath(dir), "sh", haproxyPath, "-q", "-db", "-f", file}
-				}
-				return argv, os.WriteFile(file, []byte(haproxyProxyConf(dir, s)), 0o644)
-			}})
-			out = append(out, proxyUnderTest{controlProxy, out[len(out)-1].args})
+			out = append(out, proxyUnderTest{p, haproxyArgs}, proxyUnderTest{controlProxy, haproxyArgs})
 		case "caddy":
 			out = append(out, proxyUnderTest{p, func(dir string, s scenario) ([]string, error) {
 				file := filepath.Join(dir, "Caddyfile")

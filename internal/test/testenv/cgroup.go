@@ -65,3 +65,15 @@ func (g MemoryCgroup) Used() (sum int64) {
 	}
 	return sum
 }
+
+// Sockets returns the part of Used that is in the buffers of sockets.
+func (g MemoryCgroup) Sockets() (n int64) {
+	text, err := os.ReadFile(filepath.Join(string(g), "memory.kmem.tcp.usage_in_bytes"))
+	number := string(text)
+	if err != nil { // version 2
+		text, _ = os.ReadFile(filepath.Join(string(g), "memory.stat"))
+		_, number, _ = strings.Cut(string(text), "\nsock ")
+	}
+	_, _ = fmt.Sscan(number, &n)
+	return n
+}

@@ -1,0 +1,173 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+const (
+	// Each body consists of blocks that begin with the time of their making. A camera sends 8 Mbit/s.
+	blockSize       = 20_000
+	pictureInterval = 20 * time.Millisecond
+	// cameraBuffer is small, or the camera itself would cause most of the lag.
+	cameraBuffer = 32 << 10
+	// earlierBody is the download before a kind that is reused.
+	earlierBody = 600_000
+)
+
+// A transferTrial is the clients and the backend of one row. They run in this process.
+type transferTrial struct {
+	transferRow
+	far farTrial
+
+	mu       sync.Mutex
+	senders  []*blockSender
+	cut      int
+	received int
+	lag      time.Duration
+}
+
+// A blockSender is the progress of one sender.
+type blockSender struct {
+	began, wrote time.Time
+	pause        time.Duration
+	done         bool
+}
+
+func (s *blockSender) advance(now time.Time) {
+	if !s.done {
+		s.pause, s.wrote = max(s.pause, now.Sub(s.wrote)), now
+	}
+}
+
+func (t *transferTrial) locked(f func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	f()
+}
+
+func (t *transferTrial) newBackend(ctx context.Context) *http.Server {
+	mux := http.NewServeMux()
+	mux.HandleFunc("/", func(http.ResponseWriter, *http.Request) {})
+	mux.HandleFunc("/earlier", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", strconv.Itoa(earlierBody))
+		w.Write(make([]byte, earlierBody))
+	})
+	mux.HandleFunc("GET /transfer", func(w http.ResponseWriter, _ *http.Request) {
+		if !t.kind.chunked {
+			w.Header().Set("Content-Length", strconv.Itoa(t.kind.size))
+		}
+		t.send(w)
+	})
+	mux.HandleFunc("POST /transfer", func(_ http.ResponseWriter, r *http.Request) { t.receive(ctx, r.Body) })
+	return &http.Server{Handler: mux, ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
+		if t.kind.size == 0 {
+			conn.(*net.TCPConn).SetWriteBuffer(cameraBuffer)
+		}
+		if t.path.conns > 1 {
+			return limitWriteBuffer(ctx, conn)
+		}
+		return ctx
+	}}
+}
+
+func (t *transferTrial) send(w io.Writer) {
+	s := &blockSender{began: time.Now(), wrote: time.Now()}
+	t.locked(func() { t.senders = append(t.senders, s) })
+	defer t.locked(func() { s.done = true })
+	block, pictures := make([]byte, blockSize), time.Tick(pictureInterval)
+	for range cmp.Or(t.kind.size, longBody) / blockSize {
+		if t.kind.size == 0 {
+			<-pictures
+		}
+		binary.BigEndian.PutUint64(block, uint64(time.Now().UnixNano()))
+		if _, err := w.Write(block); err != nil {
+			return
+		}
+		t.locked(func() { s.advance(time.Now()) })
+	}
+}
+
+// receive reports whether the whole body has come.
+func (t *transferTrial) receive(ctx context.Context, body io.Reader) bool {
+	block, due := make([]byte, blockSize), time.Now()
+	for range cmp.Or(t.kind.size, longBody) / blockSize {
+		if _, err := io.ReadFull(body, block); err != nil {
+			return false
+		}
+		made := time.Unix(0, int64(binary.BigEndian.Uint64(block)))
+		t.locked(func() { t.received, t.lag = t.received+blockSize, max(t.lag, time.Since(made)) })
+		if t.path.readRate == 0 {
+			continue
+		}
+		due = due.Add(blockSize * time.Second / time.Duration(t.path.readRate))
+		if sleep(ctx, time.Until(due)) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// transfer runs one, and reports whether it was whole. An upload never gets that far.
+func (t *transferTrial) transfer(ctx context.Context) bool {
+	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, t.far.url("/transfer"), nil) // the URL is ours
+	if t.kind.upload {
+		body, w := io.Pipe()
+		go t.send(w)
+		req.Method, req.Body, req.ContentLength = http.MethodPost, body, int64(t.kind.size)
+	}
+	resp, err := t.far.client.Do(req)
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+	return t.receive(ctx, resp.Body)
+}
+
+// measure leaves the transfers running until ctx ends.
+func (t *transferTrial) measure(ctx context.Context, group testenv.MemoryCgroup) (got transferFigures, err error) {
+	if t.kind.reused {
+		if _, err := t.far.do(ctx, http.MethodGet, "/earlier", nil); err != nil {
+			return got, err
+		}
+	}
+	began := time.Now()
+	watching, stop := context.WithTimeout(ctx, t.path.lasts)
+	defer stop()
+	var transfers sync.WaitGroup
+	for range t.path.conns {
+		transfers.Go(func() {
+			if !t.transfer(ctx) {
+				t.locked(func() { t.cut++ })
+			}
+		})
+	}
+	go func() { transfers.Wait(); stop() }()
+	for sleep(watching, steadyStep) == nil {
+		got[figureMemory] = max(got[figureMemory], float64(group.Sockets())/(1<<20))
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.received == 0 {
+		return got, errors.New("nothing has arrived")
+	}
+	got[figureCut], got[figureLag] = float64(t.cut), t.lag.Seconds()
+	got[figureRate] = 8 * float64(t.received) / 1e6 / time.Since(began).Seconds()
+	for _, s := range t.senders {
+		s.advance(time.Now())
+		got[figurePause] = max(got[figurePause], s.pause.Seconds())
+		got[figureWorker] += s.wrote.Sub(s.began).Seconds() / float64(len(t.senders))
+	}
+	return got, ctx.Err()
+}
