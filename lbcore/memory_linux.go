@@ -26,6 +26,8 @@ const (
 	restFactor = 10
 	// sweepSteps cuts that wait short when the estimate has grown by such a part of the budget.
 	sweepSteps = 32
+	// assumedBudget bounds the spools of a proxy that has no budget.
+	assumedBudget budget.Budget = 1 << 30
 )
 
 // governor keeps the process within its memory budget. It measures beside the loops, so requests do no accounting.
@@ -77,8 +79,10 @@ func (e *engine) connectWindow() int {
 
 // spool returns how much of the rest of a response may be spooled now.
 func (e *engine) spool(rest int64) int {
-	s := e.memorySnapshot()
-	return budget.Budget(s.Budget).Spool(s.Used, e.spooled.Load(), rest, e.readAheadShare())
+	if s := e.memory.last.Load(); s != nil {
+		return budget.Budget(s.Budget).Spool(s.Used, e.spooled.Load(), rest)
+	}
+	return assumedBudget.Spool(0, e.spooled.Load(), rest)
 }
 
 // refuse reports whether a new connection must be refused, and counts it.

@@ -12,8 +12,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
-// readSlowly checks that the proxy's sockets hold from least to most bytes, for half a second of slow reading.
-func readSlowly(t *testing.T, p *lbcore.Proxy, body io.Reader, least, most int64) {
+// readSlowly checks that the proxy's sockets hold up to most bytes, for half a second of slow reading.
+func readSlowly(t *testing.T, p *lbcore.Proxy, body io.Reader, most int64) {
 	t.Helper()
 	began, pace := time.Now(), time.Tick(20*time.Millisecond)
 	for within := 0; within < 25; within++ {
@@ -21,28 +21,34 @@ func readSlowly(t *testing.T, p *lbcore.Proxy, body io.Reader, least, most int64
 		_, err := io.CopyN(io.Discard, body, 32<<10)
 		must(t, err)
 		held := lbcore.Buffered(p)
-		if held < least || held > most {
+		if held > most {
 			within = 0
 		}
 		if time.Since(began) > testenv.Patience {
-			t.Fatalf("the proxy's sockets hold %d KiB, want %d to %d", held>>10, least>>10, most>>10)
+			t.Fatalf("the proxy's sockets hold %d KiB, want at most %d", held>>10, most>>10)
 		}
 	}
 }
 
-func TestAResponseOfUnknownLengthIsSpooledAndTheRoomGivenBack(t *testing.T) {
+func TestOnlyAResponseWithALengthIsSpooledAndTheRoomGivenBack(t *testing.T) {
 	for _, mode := range []string{"HTTP", "TCP", "TLS"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
 			uploads := make(chan net.Conn, 1)
 			backend := httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/sized" {
+					w.Header().Set("Content-Length", "16000000")
+				}
 				if r.Method != http.MethodPost {
 					endless(w, r)
 				} else if c, _, err := w.(http.Hijacker).Hijack(); err == nil {
 					uploads <- c
 				}
 			})
-			l := newRealTimeTestbed(t, one(backend), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+			l := newRealTimeTestbed(t, one(backend), func(c *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+				if mode == "TLS" { // the others show that it works without a budget
+					c.Memory = func() lbcore.MemoryLimits { return lbcore.MemoryLimits{Budget: 8 << 30, Available: 8 << 30} }
+				}
 				switch mode {
 				case "TCP":
 					f.Mode = lbcore.ModeTCP
@@ -62,10 +68,21 @@ func TestAResponseOfUnknownLengthIsSpooledAndTheRoomGivenBack(t *testing.T) {
 				must(t, err)
 				return c
 			}
-			download := send("GET /endless HTTP/1.1\r\nHost: x\r\n\r\n")
-			readSlowly(t, l.Proxy, download, 1<<20, 6<<20)
-			testenv.Until(t, "the spool is counted", func() bool { return lbcore.Spooled(l.Proxy) > 0 })
-			download.Close()
+			live := send("GET /endless HTTP/1.1\r\nHost: x\r\n\r\n")
+			readSlowly(t, l.Proxy, live, 6<<20)
+			l.waitStalled()
+			if got := lbcore.Spooled(l.Proxy); got != 0 {
+				t.Errorf("a stream without an end has a spool of %d bytes", got)
+			}
+			live.Close()
+
+			if mode != "TCP" {
+				download := send("GET /sized HTTP/1.1\r\nHost: x\r\n\r\n")
+				testenv.Until(t, "the spool is counted and fills", func() bool {
+					return lbcore.Spooled(l.Proxy) > 0 && lbcore.Buffered(l.Proxy) > 1<<20
+				})
+				download.Close()
+			}
 
 			upload := send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000000\r\n\r\n")
 			go func() {
@@ -75,7 +92,7 @@ func TestAResponseOfUnknownLengthIsSpooledAndTheRoomGivenBack(t *testing.T) {
 			}()
 			received := <-uploads
 			must(t, received.(*net.TCPConn).SetReadBuffer(receiverBuffer))
-			readSlowly(t, l.Proxy, received, 0, 6<<20)
+			readSlowly(t, l.Proxy, received, 6<<20)
 			received.Close()
 			upload.Close()
 			testenv.Until(t, "no relay counts as busy", func() bool { return lbcore.BusyRelays(l.Proxy) == 0 && lbcore.Spooled(l.Proxy) == 0 })

@@ -1,7 +1,6 @@
 package budget
 
 import (
-	"cmp"
 	"math/bits"
 	"time"
 )
@@ -28,11 +27,11 @@ const (
 	// at once.
 	MaxAhead = 2 << 20
 
-	// A body up to shortBody fits into the buffers on its way. One beyond maxSpooled holds its sender for long anyway.
-	shortBody  = 2 * MaxAhead
-	maxSpooled = 8 * MaxAhead
+	// A spool holds up to maxSpool. A body beyond longBody holds its sender for long anyway.
+	maxSpool = 2 * MaxAhead
+	longBody = 8 * MaxAhead
 
-	// From farRTT on, each round trip that a small first window adds is felt by the client. A body beyond maxSpooled takes
+	// From farRTT on, each round trip that a small first window adds is felt by the client. A body beyond longBody takes
 	// long anyway, and begins with farAhead.
 	farRTT   = 2 * time.Millisecond
 	farAhead = 512 << 10
@@ -55,19 +54,21 @@ func (b Budget) ConnectWindow(clients int64) int {
 	return int(min(max(int64(b)/16/(clients+1), MinAhead), MaxAhead))
 }
 
-// Spool returns how much of a response to take off its backend, however slow the client is, so that a worker of the app is
-// free sooner. rest is what is still to come, or 0 if that is unknown. spooled is what the other responses were given.
-func (b Budget) Spool(used, spooled, rest int64, share int) int {
-	most := min(max(int64(b)/256, MaxAhead), shortBody) // a small host must still spool a few dozen
-	wanted := min(cmp.Or(rest, most), most)
-	switch {
-	case rest > maxSpooled:
+// Spool returns how much of a response to take off its backend, however slow the client is, so that a worker of the app
+// is free sooner. rest is what is still to come, and spooled is what the other responses were given.
+//
+// A rest of 0 is unknown, and gets nothing: it may be a live stream, which a spool would only delay.
+func (b Budget) Spool(used, spooled, rest int64) int {
+	wanted := min(rest, max(int64(b)/256, MaxAhead), maxSpool)
+	if rest > longBody || spooled+wanted > b.spoolRoom() || b.Low(used) {
 		return 0
-	case spooled+wanted > int64(b)/4 || b.Low(used):
-		return min(int(wanted), share)
 	}
 	return int(wanted)
 }
+
+// spoolRoom is what all spools may hold. A budget is usually half of the host's memory. From a sixteenth of that memory
+// on, the kernel squeezes the buffers of every TCP socket (net.ipv4.tcp_mem).
+func (b Budget) spoolRoom() int64 { return int64(b) / 32 }
 
 // powerOfTwo rounds down, so that reads fit the proxy's buffers.
 func powerOfTwo(n int64) int { return 1 << (bits.Len64(uint64(n)) - 1) }
@@ -95,9 +96,9 @@ func (t Progress) bounded(ahead int64) int {
 // firstWindow is that of a transfer whose pace is not known yet.
 func (t Progress) firstWindow(rtt time.Duration) int {
 	switch far := rtt >= farRTT; {
-	case far && t.Rest > maxSpooled:
+	case far && t.Rest > longBody:
 		return t.bounded(farAhead)
-	case far, 0 < t.Rest && t.Rest <= shortBody:
+	case far, 0 < t.Rest && t.Rest <= 2*int64(t.Share): // such a body fits into the buffers on its way
 		return t.Share
 	}
 	return t.bounded(0)

@@ -76,25 +76,43 @@ func TestALongTransferFromNearbyBeginsSmall(t *testing.T) {
 	}
 }
 
-func TestAResponseIsSpooledBesideSlowDownloads(t *testing.T) {
-	const b, idle, response = Budget(256 << 20), 16 << 20, 2_000_000
-	for _, c := range []struct {
-		downloads, rest int64
-		whole           bool
-	}{{30, 0, true}, {30, 4 << 20, true}, {300, 1 << 30, true}, {1000, 0, false}} {
-		var spooled int64
-		for busy := range c.downloads {
-			spooled += int64(b.Spool(idle, spooled, c.rest, b.Share(idle, busy)))
+func TestOnlyAResponseThatEndsSoonIsSpooled(t *testing.T) {
+	const b = Budget(1 << 30)
+	for rest, want := range map[int64]int{0: 0, 2e6: 2e6, 16 << 20: 4 << 20, 17 << 20: 0} {
+		if got := b.Spool(0, 0, rest); got != want {
+			t.Errorf("with %d bytes to come: got %d, want %d", rest, got, want)
 		}
-		if got := b.Spool(idle, spooled, response, b.Share(idle, c.downloads)); (got == response) != c.whole || b.Low(idle+spooled) {
-			t.Errorf("%+v: they spool %d, and the response %d", c, spooled, got)
+	}
+	if got := b.Spool(b.low(), 0, 2e6); got != 0 {
+		t.Errorf("while memory is low: got %d, want 0", got)
+	}
+}
+
+// The kernel squeezes all TCP sockets once they hold a sixteenth of the host's memory.
+func TestSlowDownloadsStayBelowTheLimitOfTheKernel(t *testing.T) {
+	for _, host := range []int64{512 << 20, 2 << 30, 16 << 30} {
+		for _, size := range []int64{0, 300e3, 1e6, 3e6, 6e6, 1e9} {
+			b, downloads := Budget(host/2), 40*host>>30
+			var spooled, held int64
+			for busy := range downloads {
+				window := Progress{Rest: size, Share: b.Share(0, busy)}.firstWindow(0)
+				spool := int64(b.Spool(0, spooled, size))
+				spooled += spool
+				held += max(spool, 2*int64(window))
+			}
+			if size > 0 {
+				held = min(held, downloads*size)
+			}
+			if held > host/16*3/4 {
+				t.Errorf("%d downloads of %d bytes hold %d of %d MiB", downloads, size, held>>20, host>>20)
+			}
 		}
 	}
 }
 
 func TestALargerHostSpoolsMore(t *testing.T) {
 	for b, want := range map[Budget]int{128 << 20: 2 << 20, 512 << 20: 2 << 20, 1 << 30: 4 << 20, 64 << 30: 4 << 20} {
-		if got := b.Spool(0, 0, 6_000_000, MaxAhead); got != want {
+		if got := b.Spool(0, 0, 6_000_000); got != want {
 			t.Errorf("with a budget of %d: got %d, want %d", b, got, want)
 		}
 	}
