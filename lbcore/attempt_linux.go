@@ -52,8 +52,16 @@ func (x *exchange) dispatch() {
 	}
 }
 
+// waitedForRestart reports whether the request has paused for a backend, or for a sign-in service.
+func (x *exchange) waitedForRestart() bool {
+	return x.pausedFor > 0 || x.pause != nil || x.signInPaused
+}
+
+// outlivesClient reports whether the request must reach a backend even if its client leaves, as a webhook's sender does.
+func (x *exchange) outlivesClient() bool { return !x.raw && !x.repeatable() && !x.waitedForRestart() }
+
 func (x *exchange) abandoned() bool {
-	if !x.c.eof || x.raw {
+	if !x.c.eof || x.raw || x.outlivesClient() {
 		return false
 	}
 	closedAfter := x.waited()

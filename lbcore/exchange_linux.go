@@ -167,10 +167,7 @@ func (x *exchange) arm() {
 	case forClient:
 		x.w.Wheel.Set(&c.timer, c, min(now+timeout-x.clientRate.lag, x.delivery.nextCheck(now, timeout)))
 	case c.eof && !x.responseStarted:
-		if x.halfCloseDeadline == 0 {
-			x.halfCloseDeadline = now + x.view.cfg.Timeouts.HalfClose
-		}
-		x.w.Wheel.Set(&c.timer, c, x.halfCloseDeadline)
+		x.armHalfClose()
 	case c.unregistered():
 		x.w.Wheel.Set(&c.timer, c, now+registerAfter)
 	default:
@@ -189,6 +186,22 @@ func (x *exchange) arm() {
 			at = min(at, x.silenceCheckAt)
 		}
 		x.w.Wheel.Set(&u.timer, u, at)
+	}
+}
+
+// armHalfClose bounds the wait of a client that has closed its sending side, and may have left.
+func (x *exchange) armHalfClose() {
+	c, timeout := x.c, x.view.cfg.Timeouts.HalfClose
+	if x.halfCloseDeadline == 0 {
+		x.halfCloseDeadline = x.w.Now() + timeout
+	}
+	switch {
+	case !x.outlivesClient():
+		x.w.Wheel.Set(&c.timer, c, x.halfCloseDeadline)
+	case x.queued.queue != nil: // the queue has its own timeout
+		x.w.Wheel.Stop(&c.timer)
+	default:
+		x.w.Wheel.Set(&c.timer, c, max(x.halfCloseDeadline, x.since+timeout))
 	}
 }
 

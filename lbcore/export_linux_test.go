@@ -288,3 +288,53 @@ func DrainKeepalives(p *Proxy) (n int) {
 	})
 	return n
 }
+
+// Holdings is what requests take while they run, and must give back.
+type Holdings struct{ Places, Attempts int64 }
+
+func Held(p *Proxy) (h Holdings) {
+	eachBackend(p, func(b *Backend) {
+		h.Places += int64(b.reservations.Load())
+		for i := range b.slots {
+			h.Attempts += b.slots[i].count.current.Load()
+		}
+	})
+	return h
+}
+
+// Leaked returns what a stopped proxy holds beyond the requests that were still running.
+func Leaked(p *Proxy) Holdings {
+	h := Held(p)
+	eachBackend(p, func(b *Backend) {
+		for i := range b.slots {
+			for u := b.slots[i].conns.busy.first; u != nil; u = u.next {
+				if u.x == nil || u.x.up != u && u.x.hedgedConn != u {
+					continue
+				}
+				if h.Attempts--; u.reserved {
+					h.Places--
+				}
+			}
+		}
+	})
+	return h
+}
+
+func eachBackend(p *Proxy, f func(*Backend)) {
+	for _, state := range p.Snapshot().Pools {
+		pool := p.Pool(state.Name)
+		pool.mu.Lock()
+		for _, b := range pool.backends {
+			f(b)
+		}
+		pool.mu.Unlock()
+	}
+}
+
+func Queued(p *Pool) int64 { return p.waiting.Load() }
+
+// InUse reports whether the loops count a backend as up, which can be later than a snapshot does.
+func InUse(p *Pool, id string) bool {
+	v := p.view.Load()
+	return slices.ContainsFunc(slices.Concat(v.avail, v.avoided), func(b *Backend) bool { return b.id == id })
+}

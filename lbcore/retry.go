@@ -116,8 +116,9 @@ func (c *PoolConfig) pauseAfter(paused time.Duration, awaited bool) time.Duratio
 	return cmp.Or(c.RetryDelay, min(max(paused, minRestartPause), maxRestartPause))
 }
 
-// isAbandoned reports whether a request that has waited must not be sent any more, since its client may have sent it anew.
-// closedAfter is when the client closed its side, counted from the request. One that only half-closes does so at once.
+// isAbandoned reports whether a request that has waited for a restart must not be sent any more, since its client may
+// have sent it anew. closedAfter is when the client closed its side, counted from the request. One that only
+// half-closes does so at once.
 func isAbandoned(repeatable bool, closedAfter time.Duration) bool {
 	return !repeatable && closedAfter >= 100*time.Millisecond
 }

@@ -2,6 +2,7 @@ package lbcore_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -435,16 +436,32 @@ func (p *pausable) Check(ctx context.Context, _ netip.AddrPort) error {
 	return ctx.Err()
 }
 
-// dropAll makes the socket drop every packet, as a host without power does.
-func (c *rawConn) dropAll(t *testing.T) {
-	c.control(func(fd int) {
-		drop := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}
-		err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &drop})
-		if err == unix.EPERM { // some kernels ask for this to filter a TCP socket
-			testenv.NeedCapability(t, unix.CAP_NET_ADMIN, "NET_ADMIN")
-		}
-		must(t, err)
+func (c *rawConn) dropAll(t *testing.T) { dropPackets(t, c) }
+
+// dropPackets makes the socket drop every packet, as a host without power does.
+func dropPackets(t testing.TB, socket syscall.Conn) {
+	err := withDescriptor(socket, func(fd int) error {
+		drop := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+		return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, drop)
 	})
+	if errors.Is(err, unix.EPERM) { // some kernels ask for this to filter a TCP socket
+		testenv.NeedCapability(t, unix.CAP_NET_ADMIN, "NET_ADMIN")
+	}
+	must(t, err)
+}
+
+func passPackets(t testing.TB, socket syscall.Conn) {
+	detach := func(fd int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) }
+	must(t, withDescriptor(socket, detach))
+}
+
+func withDescriptor(socket syscall.Conn, f func(fd int) error) error {
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return err
+	}
+	closed := raw.Control(func(fd uintptr) { err = f(int(fd)) })
+	return errors.Join(closed, err)
 }
 
 // silentBackend accepts no connection: its queue is full.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
-	"golang.org/x/sys/unix"
 )
 
 // waitUnacknowledged lets d pass for the loops, once the kernel has waited that long for an acknowledgement.
@@ -123,7 +122,7 @@ func TestAStickyClientWaitsForItsSuspectBackend(t *testing.T) {
 	next := l.dial()
 	next.send(stickyGet)
 	testenv.Until(t, "the next sticky request reaches the suspect", func() bool { return len(conns) == 1 })
-	kept.control(func(fd int) { must(t, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0)) })
+	passPackets(t, kept)
 	kept.send(okResponse)
 	c.wantBody(t, "ok")
 	l.wantRetries("after the pause", 0)

@@ -80,6 +80,9 @@ func drawScene(seed uint64) simScene {
 	if s.Fault == simDrops && s.Apps == 2 && r.IntN(2) == 0 { // chance alone seldom brings maintenance during an ejection
 		s.Outlier, s.MaintAt = true, s.FaultAt+s.Length
 	}
+	if s.restartsWithin(simWait) && s.Apps > 1 && r.IntN(4) == 0 { // nor a short restart under users whom only a hash ties
+		s.Policy, s.Sticky, s.MaxConn, s.MaintAt = "hash", false, 0, 0
+	}
 	return s
 }
 
@@ -119,7 +122,7 @@ func (s simScene) refuses(app int, now time.Duration) bool {
 // simRequest is a request or a session, and what has become of it.
 type simRequest struct {
 	User         int
-	POST         bool
+	POST, Paused bool
 	Began, Ended time.Duration
 	Own, Served  int // the user's app so far, and the one that has answered; -1: none
 	States       []State
@@ -217,7 +220,8 @@ func (s *sim) exchange(r *simRequest, state retryState) {
 			return
 		}
 		b, lease := next.b, newLease(next.pickResult)
-		if !tcp && s.now() > r.Began+s.Patience && isAbandoned(!r.POST, s.Patience) {
+		r.Paused = state.pausedFor > 0
+		if left := !tcp && s.now() > r.Began+s.Patience; left && r.Paused && isAbandoned(!r.POST, s.Patience) {
 			lease.Done(nil)
 			return
 		}

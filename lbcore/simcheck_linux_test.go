@@ -55,6 +55,16 @@ var simRules = []struct {
 		}
 		return r.Served < s.Apps && (!s.Sticky || r.Own < 0 || r.Served == r.Own)
 	}},
+	{"a short restart moves no hashed user", func(s *sim, r *simRequest) bool {
+		placedByHash := s.Policy == "hash" && s.MaintAt == 0 && s.MaxConn == 0 // a full backend passes its users on
+		moved := r.Own >= 0 && r.Served != r.Own
+		return !s.restartsWithin(simWait) || !placedByHash || !moved
+	}},
+	{"with close_on_down, a backend that is down gets nothing", func(s *sim, r *simRequest) bool {
+		return !s.CloseOnDown || !slices.ContainsFunc(r.Deliveries, func(d simDelivery) bool {
+			return d.States[d.App] == StateDown && s.Policy != "hash" // see publishDelay
+		})
+	}},
 	{"a request waits rather than fails while its backend is up", func(s *sim, r *simRequest) bool {
 		return !s.restartsWithin(9*time.Second) || s.Unchecked || s.Fault != simRestart || r.Served >= 0
 	}},
@@ -66,7 +76,7 @@ var simRules = []struct {
 		return r.Ended <= max(r.Began, met+simWait)+simSlack
 	}},
 	{"a request that no app has got goes to one that can serve", func(s *sim, r *simRequest) bool {
-		left := r.POST && r.Ended > r.Began+s.Patience
+		left := r.POST && r.Paused && r.Ended > r.Began+s.Patience
 		return !s.staysAway() || !s.anotherCanServe() || left || len(r.Deliveries) > 0
 	}},
 	{"a backup gets no session while a primary is up", func(s *sim, r *simRequest) bool {
@@ -81,8 +91,9 @@ var simRules = []struct {
 	{"no POST is sent twice, and no GET three times", func(_ *sim, r *simRequest) bool {
 		return len(r.Deliveries) <= 1 || !r.POST && len(r.Deliveries) == 2
 	}},
-	{"no POST is sent after its client has left", func(s *sim, r *simRequest) bool {
-		return !r.POST || len(r.Deliveries) == 0 || r.Deliveries[0].At <= r.Began+s.Patience+time.Millisecond
+	{"no POST that has waited for a restart is sent after its client has left", func(s *sim, r *simRequest) bool {
+		late := len(r.Deliveries) > 0 && r.Deliveries[0].At > r.Began+s.Patience+time.Millisecond
+		return !r.POST || !r.Paused || !late
 	}},
 	{"maintenance and ejection empty no pool", func(s *sim, r *simRequest) bool {
 		return s.Fault != simDrops || len(r.Deliveries) > 0

@@ -165,12 +165,25 @@ func newTestbedOn(t testing.TB, clock *loop.Clock, backends []lbcore.BackendConf
 			t.Errorf("Run does not end")
 		}
 	}
+	t.Cleanup(l.wantNothingHeld)
 	t.Cleanup(l.stop)
 	if len(backends) > 0 {
 		l.waitUp(len(backends))
 		lbcore.ForgetDistances(l.Pool("web"))
 	}
 	return l
+}
+
+// wantNothingHeld checks that each request that has ended has given its place within maxconn back.
+func (l *testbed) wantNothingHeld() {
+	l.t.Helper()
+	if l.t.Failed() {
+		return
+	}
+	testenv.Until(l.t, "ended requests hold nothing", func() (bool, string) {
+		held := lbcore.Leaked(l.Proxy)
+		return held == lbcore.Holdings{}, fmt.Sprintf("%+v", held)
+	})
 }
 
 func must(t testing.TB, err error) {

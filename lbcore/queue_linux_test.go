@@ -1,0 +1,69 @@
+package lbcore_test
+
+import (
+	"fmt"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+	"github.com/tandem-lb/tandem/lbcore"
+)
+
+const longQueueTimeout = time.Minute
+
+// leftInQueue returns a full pool, in whose queue is a request whose client has left after half a second.
+func leftInQueue(t *testing.T, request, lateBody string) (l *testbed, client, worker *rawConn) {
+	only, conns := heldBackend(t, "only")
+	onePlace := func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		p.MaxConn, p.QueueTimeout = 1, longQueueTimeout
+	}
+	l = newTestbed(t, one(only), oneLoop, distinctTimeouts, onePlace)
+	_, worker = l.keptConn(t, conns)
+	must(t, worker.SetDeadline(time.Now().Add(testenv.Patience)))
+	l.dial().send(post(0))
+	_, err := worker.request()
+	must(t, err)
+	testenv.Until(t, "the request is acknowledged", func() bool { return lbcore.Unacknowledged(l.Proxy) == 0 })
+
+	client = l.dial()
+	client.send(request)
+	testenv.Until(t, "the request queues", func() bool { return !l.queueIsEmpty() })
+	client.send(lateBody)
+	l.advance(500 * time.Millisecond)
+	must(t, client.CloseWrite())
+	testenv.Until(t, "the proxy has the FIN", client.delivered)
+	return l, client, worker
+}
+
+func (l *testbed) queueIsEmpty() bool { return lbcore.Queued(l.Pool("web")) == 0 }
+
+func TestAPOSTThatHasOnlyQueuedIsSentAfterItsClientHasLeft(t *testing.T) {
+	for _, wait := range []time.Duration{time.Second, 10 * halfCloseTimeout} {
+		for _, late := range []int{0, 5} {
+			t.Run(fmt.Sprintf("after %v, with %d late bytes", wait, late), func(t *testing.T) {
+				request := post(5)
+				l, client, worker := leftInQueue(t, request[:len(request)-late], request[len(request)-late:])
+				l.advance(wait)
+				worker.send(okResponse)
+				testenv.Until(t, "it is sent or dropped", func() bool { return worker.readable() || client.readable() })
+				if !worker.readable() {
+					t.Fatal("the request was dropped")
+				}
+				r, err := worker.request()
+				must(t, err)
+				if body, err := io.ReadAll(r.Body); string(body) != "xxxxx" {
+					t.Fatalf("the app gets the body %q: %v", body, err)
+				}
+				l.after(halfCloseTimeout, "the app's time ends", client.readable)
+			})
+		}
+	}
+}
+
+func TestARequestWithoutAClientLeavesTheQueueInTime(t *testing.T) {
+	l, _, _ := leftInQueue(t, get, "")
+	l.after(halfCloseTimeout, "the GET leaves", l.queueIsEmpty)
+	l, _, _ = leftInQueue(t, post(5), "")
+	l.after(longQueueTimeout-500*time.Millisecond, "the POST leaves", l.queueIsEmpty)
+}
