@@ -19,14 +19,10 @@ func (x *exchange) pinnedTo(b *Backend) bool {
 // one counts as a retry. If that is silent, too, a further one takes its place.
 func (x *exchange) hedge() {
 	u, pool := x.up, x.pool.pool.view.Load()
-	if x.pinnedTo(u.b) || len(x.tried) >= *x.pool.cfg.Retries || !pool.spendRetry(x.slot) {
+	next := x.afterDelay(pool, u.b, x.pinnedTo(u.b))
+	if next.none() {
 		return
 	}
-	next := x.pickWithout(pool, append(x.tried, u.b))
-	if next.b == nil {
-		return
-	}
-	x.leave(u.b, true)
 	if x.hedgedConn == nil {
 		x.hedgedConn, x.up = u, nil
 	}

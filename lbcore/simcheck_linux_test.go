@@ -7,14 +7,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/test/mutate"
 )
 
-var (
-	simScenes  = flag.Uint64("scenes", 400, "how many scenes TestSimulation draws")
-	runMutants = flag.Bool("mutants", false, "check that TestSimulation notices each mutant")
-)
+var simScenes = flag.Uint64("scenes", 400, "how many scenes TestSimulation draws")
 
 // Each subtest is named after its seed.
 func TestSimulation(t *testing.T) {
@@ -136,37 +131,4 @@ func (s simScene) keepsWriter() bool { return s.Clients == simTCP || s.CloseOnDo
 // anotherCanServe reports whether the first app's requests can go elsewhere while it is up.
 func (s simScene) anotherCanServe() bool {
 	return s.Apps == 3 || s.Apps == 2 && s.MaintAt == 0 || s.Backup && !s.keepsWriter()
-}
-
-// Without -mutants, this only checks that each piece is still in the source.
-func TestMutants(t *testing.T) {
-	for _, m := range []struct{ name, file, piece, replacement string }{
-		{"a refused request never pauses", "retry.go", "next.pause = d.pause", "next.pause = 0"},
-		{"a sticky user moves at once", "retry.go", "!(short && f.pinned)", "true"},
-		{"a backup serves at once", "retry.go", "d.backup = !short && ", "d.backup = "},
-		{"a backup never helps out", "retry.go", "next.none() && d.backup", "false"},
-		{"each request has its own wait", "retry.go", "!b.overdue && ", ""},
-		{"a sign-in waits until it times out", "retry.go", "!f.hurried && ", ""},
-		{"a request fails while its backend may return", "retry.go", "r.pausedFor, b.mayReturn", "r.pausedFor, false"},
-		{"an open port ends an outage", "checker.go", " && b.isAskedByCheck()", ""},
-		{"an answer ends no outage", "retry.go", "o.begun && received == o.received", "o.begun"},
-		{"a backup gets sessions", "retry.go", "f.tcp || cfg.CloseOnDown", "cfg.CloseOnDown"},
-		{"a backup gets a writer's requests", "retry.go", "f.tcp || cfg.CloseOnDown", "f.tcp"},
-		{"a writer changes early", "retry.go", "case newWriter:", "case 99:"},
-		{"a restart never ends", "health.go", "now >= h.outage.restartBy", "false"},
-		{"a POST is repeated", "retry.go", "f.repeatable && !r.resent", "!r.resent"},
-		{"a GET is repeated again", "retry.go", "f.repeatable && !r.resent", "f.repeatable"},
-		{"an abandoned POST is sent", "retry.go", "return !repeatable &&", "return false &&"},
-		{"an ejection outlasts all other backends", "pool.go", "p.endEjectionsIfEmpty()", ""},
-		{"a backup's place is kept", "policy.go", "held}\n\t\t}\n\t\tgot.full", "held && false}\n\t\t}\n\t\tgot.full"},
-		{"a place is kept after a pause", "retry.go", "r.last, reserved: held}", "r.last, reserved: held && false}"},
-		{"a pool that is down lets requests wait", "retry.go", "slices.ContainsFunc(p.backends, stays),", "stays == nil,"},
-	} {
-		t.Run(m.name, func(t *testing.T) {
-			source := mutate.Source(t, m.file, m.piece, m.replacement)
-			if *runMutants && mutate.FirstFailure(t, m.file, source, []string{"-test.run", "^TestSimulation$"}) == "" {
-				t.Error("the simulation passes")
-			}
-		})
-	}
 }

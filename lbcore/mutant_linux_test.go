@@ -1,0 +1,66 @@
+package lbcore
+
+import (
+	"flag"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/mutate"
+)
+
+var runMutants = flag.Bool("mutants", false, "check that the tests notice each mutant")
+
+type mutant struct{ name, file, piece, replacement string }
+
+// The simulation must notice these.
+var ruleMutants = []mutant{
+	{"a refused request never pauses", "retry.go", "next.pause = d.pause", "next.pause = 0"},
+	{"a sticky user moves at once", "retry.go", "!(short && f.pinned)", "true"},
+	{"a backup serves at once", "retry.go", "d.backup = !short && ", "d.backup = "},
+	{"a backup never helps out", "retry.go", "next.none() && d.backup", "false"},
+	{"each request has its own wait", "retry.go", "!b.overdue && ", ""},
+	{"a sign-in waits until it times out", "retry.go", "!f.hurried && ", ""},
+	{"a request fails while its backend may return", "retry.go", "r.pausedFor, b.mayReturn", "r.pausedFor, false"},
+	{"an open port ends an outage", "checker.go", " && b.isAskedByCheck()", ""},
+	{"an answer ends no outage", "health.go", "o.begun && received == o.received", "o.begun"},
+	{"a backup gets sessions", "retry.go", "f.tcp || cfg.CloseOnDown", "cfg.CloseOnDown"},
+	{"a backup gets a writer's requests", "retry.go", "f.tcp || cfg.CloseOnDown", "f.tcp"},
+	{"a writer changes early", "health.go", "case newWriter:", "case 99:"},
+	{"a restart never ends", "health.go", "now >= h.outage.restartBy", "false"},
+	{"a POST is repeated", "retry.go", "f.repeatable && !r.resent", "!r.resent"},
+	{"a GET is repeated again", "retry.go", "f.repeatable && !r.resent", "f.repeatable"},
+	{"an abandoned POST is sent", "retry.go", "return !repeatable &&", "return false &&"},
+	{"an ejection outlasts all other backends", "pool.go", "p.endEjectionsIfEmpty()", ""},
+	{"a backup's place is kept", "policy.go", "held}\n\t\t}\n\t\tgot.full", "held && false}\n\t\t}\n\t\tgot.full"},
+	{"a place is kept after a pause", "retry.go", "r.last, reserved: held}", "r.last, reserved: held && false}"},
+	{"a pool that is down lets requests wait", "retry.go", "slices.ContainsFunc(p.backends, stays),", "stays == nil,"},
+	{"a short restart moves a hashed user", "retry.go", " || cfg.hashesClients()", ""},
+	{"a writer that is down gets a request", "retry.go", " && !v.cfg.CloseOnDown", ""},
+}
+
+// The tests on real sockets must notice these.
+var exchangeMutants = []mutant{
+	{"an unacknowledged POST is sent again", "retry.go", "|| !f.sent ||", "|| !f.mayHaveActed() ||"},
+	{"a retry on the same backend leaks its place", "attempt_linux.go", "= u.reserved, false", "= false, false"},
+	{"a retry on the same backend takes no place", "attempt_linux.go", "if next.same {", "if false {"},
+	{"a lost SYN moves a sticky user", "silence_linux.go", "x.pinnedTo(u.b)", "false"},
+	{"a backend in maintenance gets a request", "retry.go", " && !r.last.drain.Load()", ""},
+	{"a queued POST is dropped", "attempt_linux.go", " || x.outlivesClient()", ""},
+	{"a queued POST times out early", "exchange_linux.go", "case x.queued.queue != nil:", "case false:"},
+}
+
+// Without -mutants, this only checks that each piece is still in the source.
+func TestMutants(t *testing.T) {
+	checkMutants(t, ruleMutants, "^TestSimulation$")
+	checkMutants(t, exchangeMutants, "^TestEachFailureWithEachClient$|^TestAPOSTThatHas")
+}
+
+func checkMutants(t *testing.T, mutants []mutant, tests string) {
+	for _, m := range mutants {
+		t.Run(m.name, func(t *testing.T) {
+			source := mutate.Source(t, m.file, m.piece, m.replacement)
+			if *runMutants && mutate.FirstFailure(t, m.file, source, []string{"-test.run", tests}) == "" {
+				t.Errorf("%s passes", tests)
+			}
+		})
+	}
+}
