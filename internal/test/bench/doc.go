@@ -13,6 +13,7 @@
 //	go run ./internal/test/bench docker                         # the site of deploy/docker, on Docker Engine
 //	go run ./internal/test/bench apps -n 5 --peer serf          # an app joins, leaves, dies: beside Serf with HAProxy
 //	go run ./internal/test/bench membership                     # hundreds of agents at once, and pools of thousands
+//	go run ./internal/test/bench transfers --before OLD,OLDER   # what the buffers do to downloads, streams and uploads
 //	go run ./internal/test/bench checks --peer haproxy          # what the checks of 5,000 backends cost
 //	go run ./internal/test/bench large --peer haproxy           # start, rest and reload with 10,000 backends or pools
 //	go run ./internal/test/bench overload --minutes 10 --interval 5ms --quota 0.5
@@ -125,6 +126,13 @@
 // than that between these two. The table has the median of the repetitions. The lines below it have the percentile of
 // all their requests together, and the median of the percentiles of single seconds, which a noisy machine disturbs
 // least. Only one proxy runs at a time, or Tandem's keeper would delay the others as well.
+//
+// # Transfers
+//
+// transfers crosses the kinds of body (--part) with speed, distance and memory (--scenario); transfers_rows_linux.go
+// has both lists. Run it after each change of the buffers, since what helps one row tends to harm another. Each proxy
+// has a lab and a cgroup of its own, which needs root. All proxies of a row run at the same time, and so do rows that
+// mostly wait. A figure is the median of the repetitions, but for cuts it is their maximum.
 //
 // # Apps and members
 //

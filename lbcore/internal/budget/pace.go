@@ -31,8 +31,8 @@ const (
 	maxSpool = 2 * MaxAhead
 	longBody = 8 * MaxAhead
 
-	// From farRTT on, each round trip that a small first window adds is felt by the client. A body beyond longBody takes
-	// long anyway, and begins with farAhead.
+	// From farRTT on, each round trip that a small first window adds is felt by the client. A body that may
+	// take long then begins with farAhead.
 	farRTT   = 2 * time.Millisecond
 	farAhead = 512 << 10
 
@@ -54,13 +54,15 @@ func (b Budget) ConnectWindow(clients int64) int {
 	return int(min(max(int64(b)/16/(clients+1), MinAhead), MaxAhead))
 }
 
+// endsSoon reports whether it pays to take a body off its sender early. A rest of 0 is unknown: that may be a live
+// stream, which a buffer only delays.
+func endsSoon(rest int64) bool { return 0 < rest && rest <= longBody }
+
 // Spool returns how much of a response to take off its backend, however slow the client is, so that a worker of the app
 // is free sooner. rest is what is still to come, and spooled is what the other responses were given.
-//
-// A rest of 0 is unknown, and gets nothing: it may be a live stream, which a spool would only delay.
 func (b Budget) Spool(used, spooled, rest int64) int {
 	wanted := min(rest, max(int64(b)/256, MaxAhead), maxSpool)
-	if rest > longBody || spooled+wanted > b.spoolRoom() || b.Low(used) {
+	if !endsSoon(rest) || spooled+wanted > b.spoolRoom() || b.Low(used) {
 		return 0
 	}
 	return int(wanted)
@@ -93,13 +95,15 @@ func (t Progress) bounded(ahead int64) int {
 	return powerOfTwo(min(max(ahead, slowAhead), int64(t.Share)))
 }
 
-// firstWindow is that of a transfer whose pace is not known yet.
+// firstWindow is that of a transfer whose pace is not known yet. It is no larger than the body, since a kept connection
+// keeps its buffer, and may carry a live stream next.
 func (t Progress) firstWindow(rtt time.Duration) int {
-	switch far := rtt >= farRTT; {
-	case far && t.Rest > longBody:
+	far, fitsBuffers := rtt >= farRTT, t.Rest <= 2*int64(t.Share)
+	switch {
+	case endsSoon(t.Rest) && (far || fitsBuffers):
+		return min(max(int(t.Rest), slowAhead), t.Share)
+	case far:
 		return t.bounded(farAhead)
-	case far, 0 < t.Rest && t.Rest <= 2*int64(t.Share): // such a body fits into the buffers on its way
-		return t.Share
 	}
 	return t.bounded(0)
 }
@@ -135,7 +139,7 @@ func (p *Pace) Update(t Progress, rtt time.Duration) (window int) {
 	switch {
 	case !p.Large():
 		window = t.firstWindow(rtt)
-		p.ahead, p.since, p.moved = window, t.Now, t.Moved
+		p.ahead, p.since, p.moved = t.bounded(2*int64(window)-1), t.Now, t.Moved // rounded up
 	case t.Waited || t.Now-p.since < pacePeriod:
 		p.ahead = window
 	default: // the sender is the slow one, and may be in its slow start
