@@ -132,6 +132,8 @@ func (c *client) Ready(ev loop.Events) {
 	case ev&loop.Broken == 0:
 	case c.phase == phaseTunnel && !c.x.tunnel.clientDone:
 		c.readable, c.eof = true, true // the connection may have ended in order: reading tells
+	case c.phase == phaseBusy && c.x.queued.queue != nil && c.x.outlivesClient():
+		c.readable, c.eof = true, true // a client that closes with unread bytes, such as TLS tickets, sends a reset
 	default:
 		c.broken = true
 	}

@@ -67,3 +67,16 @@ func TestARequestWithoutAClientLeavesTheQueueInTime(t *testing.T) {
 	l, _, _ = leftInQueue(t, post(5), "")
 	l.after(longQueueTimeout-500*time.Millisecond, "the POST leaves", l.queueIsEmpty)
 }
+
+func TestAPOSTThatHasOnlyQueuedOutlivesAReset(t *testing.T) {
+	l, client, worker := leftInQueue(t, post(5), "")
+	client.reset()
+	if l.advance(time.Second); l.queueIsEmpty() {
+		t.Fatal("the request was dropped")
+	}
+	worker.send(okResponse)
+	_, err := worker.request()
+	must(t, err)
+	worker.send(okResponse)
+	testenv.Until(t, "its place is free", func() bool { return lbcore.Held(l.Proxy) == lbcore.Holdings{} })
+}
