@@ -36,7 +36,7 @@ func TestOnlyAResponseWithALengthIsSpooledAndTheRoomGivenBack(t *testing.T) {
 			t.Parallel()
 			uploads := make(chan net.Conn, 1)
 			backend := httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
-				if r.URL.Path == "/sized" {
+				if r.URL.RawQuery == "sized" {
 					w.Header().Set("Content-Length", "16000000")
 				}
 				if r.Method != http.MethodPost {
@@ -77,7 +77,7 @@ func TestOnlyAResponseWithALengthIsSpooledAndTheRoomGivenBack(t *testing.T) {
 			live.Close()
 
 			if mode != "TCP" {
-				download := send("GET /sized HTTP/1.1\r\nHost: x\r\n\r\n")
+				download := send("GET /endless?sized HTTP/1.1\r\nHost: x\r\n\r\n")
 				testenv.Until(t, "the spool is counted and fills", func() bool {
 					return lbcore.Spooled(l.Proxy) > 0 && lbcore.Buffered(l.Proxy) > 1<<20
 				})
