@@ -57,7 +57,7 @@ func (x *exchange) waitedForRestart() bool {
 	return x.pausedFor > 0 || x.pause != nil || x.signInPaused
 }
 
-// outlivesClient reports whether the request must reach a backend even if its client leaves, as a webhook's sender does.
+// outlivesClient reports whether the request must reach a backend even if its client leaves, as a webhook must.
 func (x *exchange) outlivesClient() bool { return !x.raw && !x.repeatable() && !x.waitedForRestart() }
 
 func (x *exchange) abandoned() bool {

@@ -52,7 +52,9 @@ func runTransfers(ctx context.Context, o options, out, _ io.Writer) error {
 }
 
 // runSideBySide adds one repetition to runs, by row and proxy. No transfer begins before all proxies have started.
-func runSideBySide(ctx context.Context, rows []transferRow, proxies []proxyUnderTest, runs [][][]transferFigures) error {
+func runSideBySide(
+	ctx context.Context, rows []transferRow, proxies []proxyUnderTest, runs [][][]transferFigures,
+) error {
 	trials, ctx := errgroup.WithContext(ctx)
 	var starting sync.WaitGroup
 	starting.Add(len(rows) * len(proxies))
@@ -76,7 +78,9 @@ func runSideBySide(ctx context.Context, rows []transferRow, proxies []proxyUnder
 var transferClient = netip.MustParsePrefix("10.9.0.3/24")
 
 // measureTransfers runs one row through one proxy, in a lab of its own. It calls ready when the proxy serves.
-func measureTransfers(ctx context.Context, r transferRow, p proxyUnderTest, ready func()) (got transferFigures, err error) {
+func measureTransfers(
+	ctx context.Context, r transferRow, p proxyUnderTest, ready func(),
+) (got transferFigures, err error) {
 	dir, err := os.MkdirTemp(os.Getenv(workVar), "transfers-")
 	if err != nil {
 		return got, err
