@@ -70,8 +70,15 @@ func TestOnlyABodyThatEndsSoonBeginsWithALargeWindow(t *testing.T) {
 		rtt  time.Duration
 		want int
 	}{
-		{1 << 30, near, slowAhead}, {0, near, slowAhead}, {6e6, near, slowAhead}, {3e6, near, MaxAhead}, {1e5, near, 1e5},
-		{1 << 30, far, farAhead}, {0, far, farAhead}, {6e6, far, MaxAhead}, {1e5, far, 1e5},
+		{1 << 30, near, slowAhead},
+		{0, near, slowAhead},
+		{6e6, near, slowAhead},
+		{3e6, near, MaxAhead},
+		{1e5, near, 1e5},
+		{1 << 30, far, farAhead},
+		{0, far, farAhead},
+		{6e6, far, MaxAhead},
+		{1e5, far, 1e5},
 	} {
 		if got := new(Pace).Update(Progress{Moved: paceFrom, Rest: c.rest, Share: MaxAhead}, c.rtt); got != c.want {
 			t.Errorf("%+v: got %d", c, got)
