@@ -7,7 +7,7 @@ cd "$(dirname "$0")"
 
 [ "$project" != $unnamed ] || [ -z "$own" ] ||
 	fail "This lab still runs under its old name, '$unnamed', which it shares with any project in a folder of that name." \
-		"End it, and then repeat this command: deploy/docker/compose.sh down -v --remove-orphans"
+		"End it, and then repeat this command: deploy/docker/compose.sh down --remove-orphans"
 
 subnet=172.30.42.0/24
 taken=$(docker network ls -q | xargs docker network inspect -f '{{.Name}}{{range .IPAM.Config}} {{.Subnet}}{{end}}' |
@@ -32,7 +32,9 @@ for image; do
 	esac
 done
 
-# With this line, a plain 'docker compose' finds the lab, too.
+# With this line, a plain 'docker compose' finds the lab, too. But it names the project of every file in this folder, so
+# a site of traefik.yaml that was started without a name would no longer find its volumes.
+if docker volume inspect ${unnamed}_lb1 > /dev/null 2>&1; then exit; fi
 if [ "$project" = tandem-lab ] && ! grep -qs '^COMPOSE_PROJECT_NAME=' .env; then
 	{ grep -s . .env || true; echo "COMPOSE_PROJECT_NAME=$project"; } > .env.new
 	mv -f .env.new .env # it may be root's, after a run with sudo

@@ -25,6 +25,9 @@ both=$(printf '%s\n' "$lab" "$shop")
 		{`PROJECT=docker CONTAINERS=$shop ./compose.sh down`, "works on tandem-lab.", false},
 		{`PROJECT=docker CONTAINERS=$lab ./compose.sh down`, "works on docker.", false},
 		{`PROJECT=docker CONTAINERS=$lab ./claim.sh`, "its old name", true},
+		// The volumes of that name may hold the certificates of a site of traefik.yaml.
+		{`PROJECT=docker CONTAINERS=$lab ./claim.sh`, "compose.sh down --remove-orphans", true},
+		{`VOLUME=docker_lb1 ./claim.sh; test ! -e .env; ./compose.sh down -v`, "works on tandem-lab.", false},
 		{`PROJECT=docker CONTAINERS=$both ./compose.sh down`, "docker rm -f lb1 &&", true},
 		{`PROJECT=docker CONTAINERS="lb1|traefik.yaml|$PWD" ./compose.sh down`, "works on tandem-lab.", false},
 		{`PROJECT=tandem-lab CONTAINERS=$shop ./compose.sh down`, "  db\n", true},
