@@ -1,8 +1,10 @@
 package e2e
 
 import (
+	"fmt"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -52,7 +54,29 @@ func TestInitSaysOnceHowToStartOver(t *testing.T) {
 	if left := p.typedInShell("lb1", advice[1]+"; ls "+p.dirs["lb1"]); strings.TrimSpace(left) != "" {
 		t.Errorf("its command leaves %s", left)
 	}
-	p.refused("lb1", "a balancer still runs", "init", "--dir", p.dirs["lb1"], "--wait", "1ms")
+}
+
+func TestInitAppliesNoNewSetupToARunningPair(t *testing.T) {
+	p := newApplyPair(newSite(t))
+	p.ready()
+	p.must(os.Remove(p.file("lb1")))
+	output := filepath.Join(t.TempDir(), "output")
+	p.typedInShell("lb1", fmt.Sprintf(`(%s init --dir %s; echo "exit code $?") > %s 2>&1 &`,
+		os.Getenv(binaryVar), p.dirs["lb1"], output))
+	untilItPrints := func(pattern string) (found string) {
+		p.until("init prints "+pattern, func() (bool, string) {
+			said, _ := os.ReadFile(output)
+			found = string(regexp.MustCompile(pattern).Find(said))
+			return found != "", string(said)
+		})
+		return found
+	}
+	p.typedInShell("web2", untilItPrints(`echo tandem-\S+ \| `)+os.Getenv(binaryVar)+" init --join --dir "+t.TempDir())
+	said := untilItPrints(`(?s).*exit code \d`)
+	t.Log(said)
+	if !regexp.MustCompile(`(?s)still runs.*has got the files\.\s+Next:.*exit code 0`).MatchString(said) {
+		t.Error("want a warning, and no apply between the invitation and the next steps")
+	}
 }
 
 func TestInitListsBridgesOfContainersLast(t *testing.T) {

@@ -40,7 +40,8 @@ func (s *Setup) checkUnused(ctx context.Context, keys ...string) error {
 		refusal += "\na balancer runs with it: to change a setting, even the VIP, edit " + configName +
 			" and run 'sudo tandem apply'"
 	}
-	return fmt.Errorf("%s\n%s", refusal, s.howToStartOver(running, found))
+	return fmt.Errorf("%s\nto give up this setup and start over, do this and repeat the command:\n  %s",
+		refusal, s.howToStartOver(running, found))
 }
 
 // howToStartOver returns the commands that remove these files, and the history from which they could come back.
@@ -48,7 +49,7 @@ func (s *Setup) howToStartOver(running bool, files []string) string {
 	if history := config.AppliedDir(s.path(configName)); exists(history) {
 		files = append(files, history)
 	}
-	steps := []string{"to give up this setup and start over, do this and repeat the command:"}
+	var steps []string
 	if running {
 		steps = append(steps, "sudo systemctl stop tandem    # on each balancer that starts over; it then serves no clients")
 	}

@@ -65,7 +65,7 @@ func (s *Setup) inviteBalancer(ctx context.Context, cfg *config.Config) error {
 	if err := atRest(ctx, cfg); err != nil {
 		return err
 	}
-	if joined, err := s.await(ctx, cfg, s.filesFor); !joined {
+	if joined, err := s.await(ctx, cfg, s.filesFor); !joined || s.startsOver {
 		return err
 	}
 	return s.announce(ctx, cfg)

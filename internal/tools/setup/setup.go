@@ -43,6 +43,8 @@ type Setup struct {
 	Out            io.Writer
 	// Apply makes a file the configuration of the running balancers, of which one has that control socket.
 	Apply func(ctx context.Context, socket, file string) error
+
+	startsOver bool // the file is new, and must not be applied to the site that still runs with the removed one
 }
 
 // UsageError is an error in what the user has typed.

@@ -25,10 +25,6 @@ func (s *Setup) Write(ctx context.Context) error {
 	if err := s.checkUnused(ctx); err != nil {
 		return err
 	}
-	if s.Wait > 0 && s.isInUse(ctx) { // the invitation would apply the new file to the running site
-		return fmt.Errorf("a balancer still runs with the settings that were in %s; put that file back\n%s",
-			s.path(configName), s.howToStartOver(true, nil))
-	}
 	if vip, err := netip.ParseAddr(s.VIP); err == nil && vip.Is6() {
 		return fmt.Errorf("--vip %s: this command sets up only IPv4; %s", vip, doctor.IPv6ByHand)
 	}
@@ -76,6 +72,10 @@ pool   = %q
 		return err
 	}
 	s.printf("%s is written: VIP %s on %s (%s), port 80 to pool %s.\n%s and %s hold the keys.\n", s.path(configName), color.To(s.Out).Bold(vip.String()), home.Name, note, s.Pool, gossipName, balancerName)
+	if s.startsOver = s.isInUse(ctx); s.startsOver {
+		s.printf("A balancer still runs with the earlier settings, and keeps them. Before you start the new setup:\n  %s",
+			s.howToStartOver(true, nil))
+	}
 	if s.Interface == "" {
 		s.offerOtherNetworks(network{home.Name, subnet})
 	}
