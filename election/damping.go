@@ -13,9 +13,9 @@ import (
 // long before it replaces the active (rule E4) or complains about it (rule E6), and its caller waits so long before it
 // reports isolation (rule E12). Damping ends after dampingTime without a stall.
 //
-// The price is a slower failover if the active really dies meanwhile. Handovers, and a yield or crash of the active
-// (rule E7), are not delayed. Preemption waits until there has been no needless claim for dampingTime, because the
-// preferred node may be the one that stalls.
+// The price is a slower failover if the active really dies meanwhile. Handovers, yields and a crash of only the
+// process (rule E7) are not delayed. Preemption waits until there has been no needless claim for dampingTime, because
+// the preferred node may be the one that stalls.
 const (
 	dampingTime   = time.Minute
 	dampingClaims = 2
@@ -46,6 +46,12 @@ func (m *Machine) Damping() Damping {
 	return d
 }
 
+// Rehearsal reports that an operator is about to cause a fault on some node. Claims within the given time do not count
+// as needless (rule E20).
+type Rehearsal struct{ For time.Duration }
+
+func (Rehearsal) event() {}
+
 // stall is a silence that has ended.
 type stall struct{ from, to time.Time }
 
@@ -60,6 +66,8 @@ type damper struct {
 	epoch   uint64    // the epoch of that claim
 	claimAt time.Time // when the last unplanned claim was seen; zero once a stall has explained it
 	moved   bool      // that claim has moved the VIP
+
+	rehearsalEnd time.Time
 
 	needless   int // the number of needless claims in the current series
 	moves      int
@@ -90,7 +98,7 @@ func (d *damper) sawActive(now time.Time, node string, epoch uint64, planned boo
 	}
 	former := d.owner
 	d.owner, d.epoch = node, epoch
-	if planned || former == "" {
+	if planned || former == "" || now.Before(d.rehearsalEnd) {
 		return
 	}
 	d.claimAt, d.moved = now, node != former

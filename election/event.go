@@ -16,7 +16,7 @@ import (
 // The other events are optional, and belong to these features:
 //
 //   - Health of this node: [Serving], [Fitness], [ProvisionalFitness], [FitnessUnknown].
-//   - Safer and faster failure detection: [Answered], [HostAnswered], [Gone], [Paused].
+//   - Safer and faster failure detection: [Answered], [HostAnswered], [Gone], [Paused], [Rehearsal].
 //   - Faults on the VIP's segment: [Received], [Stations], [Isolated], [Address], [Hearing], [Complained].
 //   - Other owners of the VIP: [Conflict], [Barred], [Adopted].
 //   - Handovers: [Handover], [Said], [Linked], [Lossless], [Prepared], [Unsuited], [HandoverFailed].

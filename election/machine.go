@@ -166,6 +166,8 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 		m.handleGone(ev)
 	case Paused:
 		m.paused(ev.For)
+	case Rehearsal:
+		m.damper.rehearsalEnd = m.now.Add(ev.For)
 	case Handover:
 		m.handleHandover(ev)
 	case LimitDrain:

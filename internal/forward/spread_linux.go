@@ -384,9 +384,12 @@ func (p *Planner) mayKeepConnections() bool {
 	return p.spreads() && p.in.Election.Reason.Why == election.WhyAdopted && !p.in.Stopping && p.now.Sub(p.spread.since) < reportLifetime
 }
 
-// leaves reports whether this node, which is not active, should end the connections that it carries.
+// leaves reports whether this node, which is not active, should end the connections that it carries. Without an
+// active, the whole network may be down, and the keepalive of a drain would cut clients that cannot answer.
 func (p *Planner) leaves() bool {
-	return p.table.shared() && !p.active() && (p.givesWay() || !p.spreads())
+	unwanted := p.givesWay() || !p.spreads()
+	hasSuccessor := p.in.Election.Active != ""
+	return p.table.shared() && !p.active() && (p.in.Stopping || unwanted && hasSuccessor)
 }
 
 func percent(n int) int { return (100*n + slots.Slots/2) / slots.Slots }

@@ -81,7 +81,7 @@ func withStalls(s status.Story, entries []status.Entry, e status.Entry) status.S
 		return s
 	}
 	s.Why += fmt.Sprintf(" In about a minute, a running balancer lost contact %d times while it was active.", times)
-	s.Next = []string{"the network may be stalling: " + stallAdvice}
+	s.Next = []string{"the network may be stalling, or failing again and again: " + stallAdvice}
 	return s
 }
 

@@ -642,6 +642,9 @@ func (l *loop) handleMessage(ev peers.Received) {
 			l.changed = g.forwarding.planner.Reported(time.Now(), ev.From.Node, *t.Spread) || l.changed
 		case t.Readiness != nil:
 			l.changed = l.changed || g.readiness.peers[ev.From] != *t.Readiness
+			if t.Readiness.Rehearses {
+				g.expectFault()
+			}
 			l.probeIfReset(g, g.readiness.peers[ev.From].LastReset, t.Readiness.LastReset)
 			remember(g.readiness.peers, ev.From, *t.Readiness)
 		case t.Flows != nil:

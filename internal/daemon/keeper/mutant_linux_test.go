@@ -75,7 +75,9 @@ var mutants = []struct{ rule, file, old, new, outage string }{
 	{"command: maintenance moves nothing first", "commands", "active = append(active, g)", "", ""},
 	{"command: a reload changes no priority", "loop", "gc.election.Priority,", "election.DefaultPriority,", ""},
 
-	{"stalls: isolation is not damped", "segment", "g.machine.Damping().Wait-p.quiet", "0", ""},
+	{"stalls: isolation is not damped", "segment", "s.dampedWait()-p.quiet", "0", ""},
+	{"stalls: a lost carrier is damped", "segment", "if !s.g.downAt.IsZero() {", "if false {", ""},
+	{"stalls: a peer is not told of a rehearsal", "readiness", "Rehearses: rehearses,", "", ""},
 	{"stalls: the election knows no pause_time", "groupconfig", "(c.Cluster), PauseTime: c.Proxy.PauseTime,", "(c.Cluster),", ""},
 	{"stalls: a peer is not told of its lost clients", "readiness", "LastReset: g.lastReset,", "", ""},
 

@@ -62,13 +62,17 @@ func (l *loop) reconcileReadiness(now time.Time) {
 			l.step(g, ev)
 		}
 		l.probeForPartner(g)
+		rehearses := now.Before(l.rehearsals.beginsAt)
+		if rehearses {
+			g.expectFault()
+		}
 		own := peers.Readiness{
 			LivePools: v.LivePools, Rechecking: v.Rechecking,
 			Reason: v.Reason, AwaitsRole: v.AwaitsRole, Empty: g.empty(), VRRPSources: g.vrrp.sources(),
 			Probes: g.whyNoProbes() == "", SharedPort: l.foreignListeners.sharedPort(),
 			NoDefaultRoute: g.returnRoutes.lacks, Misses: g.missedPeers(),
 			WatchesClients: true, Sighting: g.arrivals.sighting, Verdict: g.arrivals.verdict,
-			LastReset: g.lastReset,
+			LastReset: g.lastReset, Rehearses: rehearses,
 		}
 		due := now.Sub(r.sentAt) >= readinessInterval
 		if due && g == l.groups[0] { // all that is repeated goes out together, and wakes a peer once

@@ -31,7 +31,11 @@ type rehearsals struct {
 	proxies  *supervise.Proxies
 	control  *supervise.Control
 	injector fault.Injector
+	beginsAt time.Time // of the last fault that can move a VIP
 }
+
+// expectFault keeps the moves that a rehearsed fault will cause, here or on a peer, from slowing failover down.
+func (g *group) expectFault() { g.step(election.Rehearsal{For: faultDelay + fault.Longest}) }
 
 // inject carries out a rehearsal's order. This node refuses faults that would cause an outage. needed is a group that no
 // other balancer could take over; "" if there is none.
@@ -85,6 +89,7 @@ func (r *rehearsals) inject(m *ipc.Fault, needed string) {
 	done := &ipc.Outcome{ID: m.ID, Message: r.name + ": " + did}
 	if later {
 		r.control.Send(done)
+		r.beginsAt = time.Now().Add(faultDelay)
 		time.AfterFunc(faultDelay, func() {
 			if err := do(); err != nil {
 				r.log.Error("a disturbance of the rehearsal failed", "what", did, "err", err)

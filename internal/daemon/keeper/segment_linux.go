@@ -232,7 +232,7 @@ var (
 // pace returns normalPace, or fastPace if three conditions hold. The peers' adverts and all other frames have just
 // stopped together. Several neighbours have answered recently. And this process is being scheduled on time.
 func (s *segment) pace(now time.Time) pace {
-	if s.g.machine.Damping().Wait > 0 { // a quick test would only use up the ARP rate limit
+	if s.dampedWait() > 0 { // a quick test would only use up the ARP rate limit
 		return normalPace
 	}
 	p := s.g.peers
@@ -246,6 +246,15 @@ func (s *segment) pace(now time.Time) pace {
 		return normalPace
 	}
 	return fastPace
+}
+
+// dampedWait returns how long a silence must last on a network that keeps stalling (E20, damping), or 0. A lost carrier
+// leaves no doubt that the fault is here. So the node enters Fault as usual, and a peer takes over when it hears that.
+func (s *segment) dampedWait() time.Duration {
+	if !s.g.downAt.IsZero() {
+		return 0
+	}
+	return s.g.machine.Damping().Wait
 }
 
 // silence tracks a period in which no host is heard on a segment. It does no I/O and reads no clock.
@@ -329,7 +338,7 @@ func (s *segment) detectIsolation(p pace, now time.Time) {
 	}
 	before := s.silence
 	damped := p
-	damped.lasts = max(p.lasts, g.machine.Damping().Wait-p.quiet) // E20, damping
+	damped.lasts = max(p.lasts, s.dampedWait()-p.quiet)
 	switch verdict := s.silence.judge(now, newest, read, g.peers.Late(now), damped); {
 	case verdict == solicitNow:
 		if !s.ask(now, s.silenceRound(p)) {

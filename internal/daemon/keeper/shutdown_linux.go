@@ -43,8 +43,9 @@ func (l *loop) beginShutdown() {
 // release takes a group's VIPs off this host. If the last balancer stops, it first resets its clients' connections, since
 // no successor will tell them.
 func (l *loop) release(g *group, a election.Release) {
-	proxied := len(g.forwarding.cfg.Ports) > 0 && !g.forwarding.out.Carries
-	if !l.stopping || !proxied || g.hasSuccessor() {
+	// With spread, the VIPs stay on the loopback interface, and the connections go on.
+	cutsClients := len(g.forwarding.cfg.Ports) > 0 && !g.forwarding.out.Carries
+	if !l.stopping || !cutsClients || g.hasSuccessor() {
 		g.startAction(a)
 		return
 	}

@@ -153,6 +153,39 @@ func TestRuleFailoverIsSlowOnlyWhileNeedlessMovesRepeat(t *testing.T) {
 	}
 }
 
+func TestRuleARehearsalDoesNotSlowFailoverDown(t *testing.T) {
+	atSite(t, layout{}, func(t *testing.T, s *site) {
+		for range 4 {
+			b := s.owner
+			b.inLoop(func() { b.loop.rehearsals.beginsAt = time.Now().Add(faultDelay) })
+			s.run(faultDelay)
+			b.stallFor(2 * time.Second)
+			s.run(20 * time.Second)
+			for _, b := range s.all {
+				if d := b.machine.Damping(); d.Wait > 0 {
+					t.Fatalf("%s: got %+v, want no damping", b.hostname, d)
+				}
+			}
+		}
+	})
+}
+
+func TestRuleTheVIPLeavesAFlappingLinkDespiteDamping(t *testing.T) {
+	atSite(t, layout{}, func(t *testing.T, s *site) {
+		for flap := range 4 {
+			b := s.owner
+			b.front = dead
+			b.setCarrier(false)
+			s.run(2 * time.Second)
+			b.front = port{}
+			b.setCarrier(true)
+			if s.run(8 * time.Second); s.owner == b {
+				t.Fatalf("after flap %d, the VIP is still on that link: %v", flap+1, s)
+			}
+		}
+	})
+}
+
 func TestRuleAPreferredBalancerThatKeepsStallingWaitsAMinute(t *testing.T) {
 	atSite(t, layout{}, func(_ *testing.T, s *site) {
 		s.prefer(s.lb1)
@@ -202,7 +235,9 @@ func TestRuleNoClientIsProbedWhenTheSwitchReboots(t *testing.T) {
 			atSite(t, l, func(t *testing.T, s *site) {
 				s.lb1.proxy.holds(20)
 				s.lb1.front, s.lb2.front = dead, dead
-				s.run(down)
+				if s.run(down); s.lb1.proxy.clients.Draining || s.lb2.proxy.clients.Draining {
+					t.Errorf("%+v, down for %v: a proxy drains, and so probes its clients", l, down)
+				}
 				s.lb1.front, s.lb2.front = port{}, port{}
 				if s.run(10 * time.Second); s.lb1.proxy.probes > 0 || !s.lb1.acceptsPackets() {
 					t.Errorf("%+v, down for %v: got %d probes, want none, and the VIP still on lb1: %v", l, down, s.lb1.proxy.probes, s)

@@ -7,8 +7,10 @@ import (
 	"github.com/tandem-lb/tandem/internal/forward/segment"
 )
 
-// DefaultTickleRate is how many connections Fire tickles per second. With one segment and one reset each, that
-// just fits a line of 10 Mbit/s. A reset that a full line drops is not repeated, so its client would hang.
+// DefaultTickleRate is how many connections Fire tickles per second with SYNOnly; with both segments it is a third
+// less. Together with the resets, that just fits a line of 10 Mbit/s.
+//
+// A reset that a full line drops is not repeated, so its client would hang.
 const DefaultTickleRate = 10_000
 
 // tickleBurst is how many tickles go out at once. In most cases these are all.

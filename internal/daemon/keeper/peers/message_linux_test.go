@@ -311,7 +311,7 @@ func FuzzParseLater(f *testing.F) {
 func aVerdict() Message {
 	return Message{Group: "web", Readiness: &Readiness{
 		NoDefaultRoute: ipv6, Misses: "lb1 lb3", WatchesClients: true, AwaitsRole: true, Rechecking: true,
-		LastReset: Reset{Boot: 7, Count: 2}, Sighting: arrival.Sighting{Epoch: 6, Sees: arrival.Unserved},
+		LastReset: Reset{Boot: 7, Count: 2}, Rehearses: true, Sighting: arrival.Sighting{Epoch: 6, Sees: arrival.Unserved},
 		Verdict: arrival.Verdict{Epoch: 7, Outcome: arrival.Undone, Wants: arrival.Detours, Why: "lb2 served nobody"},
 	}}
 }

@@ -32,6 +32,7 @@ type Readiness struct {
 	Rechecking bool // LivePools is 0 only until a check has confirmed its backends
 
 	LastReset Reset
+	Rehearses bool // it is about to suffer the fault of a rehearsal
 }
 
 // Reset names a peer whose connections a balancer has given up. The zero value names none.
@@ -60,7 +61,7 @@ func (f Families) String() string {
 // appendReadiness appends the encoded form: version 1 · group (length 1) · live pools 4 · reason (length 1) · empty 1 ·
 // VRRP sources (length 1) · probes 1 · shared port 2 · no default route 1 · misses (length 1) · watches clients 1 · sighting: epoch 8,
 // sight 1 · verdict: epoch 8, outcome 1, wants 1, why (length 1) · awaits role 1 · rechecking 1 · last reset: boot 8,
-// count 4. Fields at the end are left out while they are zero, and later versions may add more.
+// count 4 · rehearses 1. Fields at the end are left out while they are zero, and later versions may add more.
 func appendReadiness(b []byte, group string, r *Readiness) []byte {
 	b = binary.BigEndian.AppendUint32(appendText(append(b, readinessVersion), group), uint32(r.LivePools))
 	b = appendText(b, r.Reason[:min(len(r.Reason), election.MaxText)])
@@ -72,6 +73,7 @@ func appendReadiness(b []byte, group string, r *Readiness) []byte {
 		append(binary.BigEndian.AppendUint64(nil, r.Sighting.Epoch), byte(r.Sighting.Sees)), encodeVerdict(r.Verdict),
 		flag[r.AwaitsRole], flag[r.Rechecking],
 		binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, r.LastReset.Boot), r.LastReset.Count),
+		flag[r.Rehearses],
 	}
 	for len(optional) > 0 && slices.Max(optional[len(optional)-1]) == 0 {
 		optional = optional[:len(optional)-1]
@@ -115,6 +117,7 @@ func parseReadiness(b []byte) (Message, error) {
 	if r.Len() >= 12 {
 		ready.LastReset = Reset{Boot: r.Uint64(), Count: r.Uint32()}
 	}
+	ready.Rehearses = r.Len() > 0 && r.Byte() == 1
 	if r.Err() != nil || version != readinessVersion {
 		return Message{}, fmt.Errorf("%w: of readiness", ErrMalformed)
 	}
