@@ -37,6 +37,9 @@ var ruleMutants = []mutant{
 	{"a writer that is down gets a request", "retry.go", " && !v.cfg.CloseOnDown", ""},
 }
 
+const exchangeTests = "^Test(EachFailureWithEachClient|APOSTThatHas|TheQueue|BackendThatDies|POSTIsNotSentInto|" +
+	"AStickyRequestWaits|ARefusedRequestWaits|EarlyAnswerIsPassedOn)"
+
 // The tests on real sockets must notice these.
 var exchangeMutants = []mutant{
 	{"an unacknowledged POST is sent again", "retry.go", "|| !f.sent ||", "|| !f.mayHaveActed() ||"},
@@ -46,12 +49,22 @@ var exchangeMutants = []mutant{
 	{"a backend in maintenance gets a request", "retry.go", " && !r.last.drain.Load()", ""},
 	{"a queued POST is dropped", "attempt_linux.go", " || x.outlivesClient()", ""},
 	{"a queued POST times out early", "exchange_linux.go", "case x.queued.queue != nil:", "case false:"},
+	{"a retry sends only the rest of its request", "attempt_linux.go", "x.toBackend.written = 0", ""},
+	{"a PUT with a body is repeated", "attempt_linux.go", " && !x.hasBody", ""},
+	{"a POST takes a kept connection that has closed", "attempt_linux.go", "|| u.quiet()", "|| true"},
+	{"an abandoned POST keeps its place", "attempt_linux.go", "got.b.unreserve()", ""},
+	{"a new request passes the queue", "attempt_linux.go", "x.pool.pool.waiting.Load() > 0", "false"},
+	{"only the first in the queue times out", "queue_linux.go", "if q.first != nil {", "if false {"},
+	{"a sticky user holds up the queue", "queue_linux.go", "x.preferred == nil && ", ""},
+	{"a pause keeps its room in the loop", "attempt_linux.go", "x.w.paused--", ""},
+	{"a connection is kept in mid-upload", "exchange_linux.go", "resp.KeepAlive && x.toBackend.done", "resp.KeepAlive"},
+	{"one who leaves the queue cuts it", "queue_linux.go", "prev.queued.next = x.queued.next", "prev.queued.next = nil"},
 }
 
 // Without -mutants, this only checks that each piece is still in the source.
 func TestMutants(t *testing.T) {
 	checkMutants(t, ruleMutants, "^TestSimulation$")
-	checkMutants(t, exchangeMutants, "^TestEachFailureWithEachClient$|^TestAPOSTThatHas")
+	checkMutants(t, exchangeMutants, exchangeTests)
 }
 
 func checkMutants(t *testing.T, mutants []mutant, tests string) {

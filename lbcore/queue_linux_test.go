@@ -80,3 +80,67 @@ func TestAPOSTThatHasOnlyQueuedOutlivesAReset(t *testing.T) {
 	worker.send(okResponse)
 	testenv.Until(t, "its place is free", func() bool { return lbcore.Held(l.Proxy) == lbcore.Holdings{} })
 }
+
+// threeInQueue returns a full pool, and the clients of /0, /1 and /2, which have queued a second apart.
+func threeInQueue(t *testing.T) (l *testbed, app *gate, clients []*rawConn) {
+	app = newGate(t, "app")
+	l = newTestbed(t, one(app.BackendConfig), oneLoop, maxconn(1, 10, 4*time.Second))
+	l.send("/running")
+	app.has(t, 1)
+	testenv.Until(t, "the request is acknowledged", func() bool { return lbcore.Unacknowledged(l.Proxy) == 0 })
+	for i := range int64(3) {
+		clients = append(clients, l.send(fmt.Sprint("/", i)))
+		l.waitWaiting(i + 1)
+		l.advance(time.Second)
+	}
+	return l, app, clients
+}
+
+func TestTheQueueTimesOutEachRequest(t *testing.T) {
+	l, _, clients := threeInQueue(t)
+	for _, c := range clients {
+		l.after(time.Second, "the next request is answered", c.readable)
+	}
+}
+
+func TestTheQueueServesTheOthersWhenOneLeaves(t *testing.T) {
+	for leaver := range 3 {
+		l, app, clients := threeInQueue(t)
+		clients[leaver].reset()
+		l.waitWaiting(2)
+		app.open <- true
+		for i, c := range clients {
+			if i != leaver {
+				l.untilAppAnswers(app, c)
+				c.wantBody(t, fmt.Sprint("app/", i))
+			}
+		}
+	}
+}
+
+func (l *testbed) untilAppAnswers(app *gate, c *rawConn) {
+	l.t.Helper()
+	testenv.Until(l.t, "the client gets an answer", func() bool {
+		select {
+		case app.open <- true:
+		default:
+		}
+		return c.readable()
+	})
+}
+
+func TestTheQueueComesBeforeARequestThatArrivesAsAPlaceIsFreed(t *testing.T) {
+	only, conns := heldBackend(t, "only")
+	l := newTestbed(t, one(only), oneLoop, maxconn(1, 10, time.Minute))
+	l.dial().send(get + get) // the second one begins in the turn in which the first one ends
+	worker := <-conns
+	must(t, worker.SetDeadline(time.Now().Add(testenv.Patience)))
+	l.send("/queued")
+	l.waitWaiting(1)
+	worker.send(okResponse)
+	r, err := worker.request()
+	must(t, err)
+	if r.URL.Path != "/queued" {
+		t.Errorf("the app gets %s before the request that has waited", r.URL.Path)
+	}
+}
