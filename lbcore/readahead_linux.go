@@ -13,6 +13,8 @@ type readAhead struct {
 	pace  budget.Pace
 	spool int // see budget.Budget.Spool
 
+	unsizedDocument bool // the body has no length, but its head says that it is no live stream
+
 	// As of the end of the last turn:
 	moved   uint64
 	waiting bool // for the receiver
@@ -75,7 +77,11 @@ func (x *exchange) endTurn() {
 
 // beginSpool makes room in the sender's socket for what the receiver does not take yet. The relay must be busy.
 func (r *relay) beginSpool(w *worker, sender int) {
-	spool := w.engine.spool(r.body.Rest())
+	rest := r.body.Rest()
+	if r.unsizedDocument {
+		rest = budget.DocumentRest
+	}
+	spool := w.engine.spool(rest)
 	if spool == 0 || sender == noSocket {
 		return
 	}

@@ -30,7 +30,7 @@ func readSlowly(t *testing.T, p *lbcore.Proxy, body io.Reader, most int64) {
 	}
 }
 
-func TestOnlyAResponseWithALengthIsSpooledAndTheRoomGivenBack(t *testing.T) {
+func TestOnlyAResponseThatEndsIsSpooledAndTheRoomGivenBack(t *testing.T) {
 	for _, mode := range []string{"HTTP", "TCP", "TLS"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
@@ -96,6 +96,33 @@ func TestOnlyAResponseWithALengthIsSpooledAndTheRoomGivenBack(t *testing.T) {
 			received.Close()
 			upload.Close()
 			testenv.Until(t, "no relay counts as busy", func() bool { return lbcore.BusyRelays(l.Proxy) == 0 && lbcore.Spooled(l.Proxy) == 0 })
+		})
+	}
+}
+
+// Without a spool, a slow client holds a sync worker until the app's timeout cuts the response.
+func TestADocumentWithoutALengthIsSpooled(t *testing.T) {
+	for _, c := range []struct {
+		field, value string
+		spooled      bool
+	}{
+		{"Content-Type", "text/HTML ; charset=utf-8", true},
+		{"Content-Type", "application/json", true},
+		{"Content-Disposition", "attachment; filename=orders.xlsx", true},
+		{"Content-Disposition", "inline", false},
+		{"Content-Type", "multipart/x-mixed-replace; boundary=frame", false},
+		{"Content-Type", "text/event-stream", false},
+	} {
+		t.Run(c.value, func(t *testing.T) {
+			l := newTestbed(t, one(httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set(c.field, c.value)
+				endless(w, r)
+			})))
+			l.send("/endless")
+			l.waitStalled()
+			testenv.Until(t, "only a document has a spool", func() bool {
+				return (lbcore.Spooled(l.Proxy) > 0) == c.spooled
+			})
 		})
 	}
 }

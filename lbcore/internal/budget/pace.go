@@ -30,6 +30,8 @@ const (
 	// A spool holds up to maxSpool. A body beyond longBody holds its sender for long anyway.
 	maxSpool = 2 * MaxAhead
 	longBody = 8 * MaxAhead
+	// DocumentRest stands for the rest of a page or a file that has no length.
+	DocumentRest = maxSpool
 
 	// From farRTT on, each round trip that a small first window adds is felt by the client. A body that may
 	// take long then begins with farAhead.
