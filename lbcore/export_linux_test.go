@@ -338,3 +338,6 @@ func InUse(p *Pool, id string) bool {
 	v := p.view.Load()
 	return slices.ContainsFunc(slices.Concat(v.avail, v.avoided), func(b *Backend) bool { return b.id == id })
 }
+
+// PauseRoomTaken returns what the loops count against maxPaused.
+func PauseRoomTaken(p *Proxy) int { return sum(p, func(w *worker) int { return w.paused }) }

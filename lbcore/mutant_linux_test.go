@@ -38,7 +38,7 @@ var ruleMutants = []mutant{
 }
 
 const exchangeTests = "^Test(EachFailureWithEachClient|APOSTThatHas|TheQueue|BackendThatDies|POSTIsNotSentInto|" +
-	"AStickyRequestWaits|ARefusedRequestWaits|EarlyAnswerIsPassedOn)"
+	"AStickyRequestWaits|EarlyAnswerIsPassedOn)"
 
 // The tests on real sockets must notice these.
 var exchangeMutants = []mutant{

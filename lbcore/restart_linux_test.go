@@ -195,6 +195,9 @@ func TestAPOSTThatHasWaitedIsNotSentAfterItsClientHasLeft(t *testing.T) {
 			if sent := l.poolState().Backends[0].Counters.BytesOut > 0; sent != (tc.want == 200) {
 				t.Errorf("got sent=%v beside a %d", sent, tc.want)
 			}
+			if n := lbcore.PauseRoomTaken(l.Proxy); n != 0 {
+				t.Errorf("the request has ended, and %d pauses still count against the limit", n)
+			}
 			next := l.dial() // it needs the only place
 			next.send(get)
 			if resp, _ := next.response(t, "GET"); resp.StatusCode != 200 {
