@@ -13,7 +13,7 @@ type readAhead struct {
 	pace  budget.Pace
 	spool int // see budget.Budget.Spool
 
-	unsizedDocument bool // the body has no length, but its head says that it is no live stream
+	live bool // the head says that the body is a live stream, which a spool would only delay
 
 	// As of the end of the last turn:
 	moved   uint64
@@ -78,8 +78,8 @@ func (x *exchange) endTurn() {
 // beginSpool makes room in the sender's socket for what the receiver does not take yet. The relay must be busy.
 func (r *relay) beginSpool(w *worker, sender int) {
 	rest := r.body.Rest()
-	if r.unsizedDocument {
-		rest = budget.DocumentRest
+	if rest == 0 && !r.live {
+		rest = budget.UnknownRest
 	}
 	spool := w.engine.spool(rest)
 	if spool == 0 || sender == noSocket {

@@ -30,12 +30,13 @@ func readSlowly(t *testing.T, p *lbcore.Proxy, body io.Reader, most int64) {
 	}
 }
 
-func TestOnlyAResponseThatEndsIsSpooledAndTheRoomGivenBack(t *testing.T) {
+func TestAResponseIsSpooledAndTheRoomGivenBack(t *testing.T) {
 	for _, mode := range []string{"HTTP", "TCP", "TLS"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
 			uploads := make(chan net.Conn, 1)
 			backend := httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set("Content-Type", "video/mp2t")
 				if r.URL.RawQuery == "sized" {
 					w.Header().Set("Content-Length", "16000000")
 				}
@@ -71,18 +72,16 @@ func TestOnlyAResponseThatEndsIsSpooledAndTheRoomGivenBack(t *testing.T) {
 			live := send("GET /endless HTTP/1.1\r\nHost: x\r\n\r\n")
 			readSlowly(t, l.Proxy, live, 6<<20)
 			l.waitStalled()
-			if got := lbcore.Spooled(l.Proxy); got != 0 {
-				t.Errorf("a stream without an end has a spool of %d bytes", got)
+			if got := lbcore.Spooled(l.Proxy); got != 0 && mode != "TCP" {
+				t.Errorf("a live stream has a spool of %d bytes", got)
 			}
 			live.Close()
 
-			if mode != "TCP" {
-				download := send("GET /endless?sized HTTP/1.1\r\nHost: x\r\n\r\n")
-				testenv.Until(t, "the spool is counted and fills", func() bool {
-					return lbcore.Spooled(l.Proxy) > 0 && lbcore.Buffered(l.Proxy) > 1<<20
-				})
-				download.Close()
-			}
+			download := send("GET /endless?sized HTTP/1.1\r\nHost: x\r\n\r\n")
+			testenv.Until(t, "the spool is counted and fills", func() bool {
+				return lbcore.Spooled(l.Proxy) > 0 && lbcore.Buffered(l.Proxy) > 1<<20
+			})
+			download.Close()
 
 			upload := send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000000\r\n\r\n")
 			go func() {
@@ -101,7 +100,7 @@ func TestOnlyAResponseThatEndsIsSpooledAndTheRoomGivenBack(t *testing.T) {
 }
 
 // Without a spool, a slow client holds a sync worker until the app's timeout cuts the response.
-func TestADocumentWithoutALengthIsSpooled(t *testing.T) {
+func TestABodyWithoutALengthIsSpooledUnlessItIsLive(t *testing.T) {
 	for _, c := range []struct {
 		field, value string
 		spooled      bool
@@ -109,7 +108,8 @@ func TestADocumentWithoutALengthIsSpooled(t *testing.T) {
 		{"Content-Type", "text/HTML ; charset=utf-8", true},
 		{"Content-Type", "application/json", true},
 		{"Content-Disposition", "attachment; filename=orders.xlsx", true},
-		{"Content-Disposition", "inline", false},
+		{"Content-Disposition", "inline", true},
+		{"Content-Type", "Video/MP2T", false},
 		{"Content-Type", "multipart/x-mixed-replace; boundary=frame", false},
 		{"Content-Type", "text/event-stream", false},
 	} {
@@ -120,7 +120,7 @@ func TestADocumentWithoutALengthIsSpooled(t *testing.T) {
 			})))
 			l.send("/endless")
 			l.waitStalled()
-			testenv.Until(t, "only a document has a spool", func() bool {
+			testenv.Until(t, "all but a live stream have a spool", func() bool {
 				return (lbcore.Spooled(l.Proxy) > 0) == c.spooled
 			})
 		})

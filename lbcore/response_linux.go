@@ -139,7 +139,7 @@ func (x *exchange) forwardResponse(data []byte) {
 			x.failed(malformed, err)
 			return
 		}
-		x.toClient.unsizedDocument = x.resp.ContentLength < 0 && x.resp.IsDocument()
+		x.toClient.live = x.resp.IsLive()
 		out = x.forwardResponseHead(out)
 		data = data[n:]
 	}

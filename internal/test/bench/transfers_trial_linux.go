@@ -67,6 +67,9 @@ func (t *transferTrial) newBackend(ctx context.Context) *http.Server {
 		if !t.kind.chunked {
 			w.Header().Set("Content-Length", strconv.Itoa(t.kind.size))
 		}
+		if t.kind.size == 0 {
+			w.Header().Set("Content-Type", "multipart/x-mixed-replace; boundary=picture")
+		}
 		t.send(w)
 	})
 	mux.HandleFunc("POST /transfer", func(_ http.ResponseWriter, r *http.Request) { t.receive(ctx, r.Body) })
