@@ -77,12 +77,13 @@ func (e *engine) connectWindow() int {
 	return budget.MaxAhead
 }
 
-// spool returns how much of the rest of a response may be spooled now.
-func (e *engine) spool(rest int64) int {
+// spool returns how much of the rest of a response may be spooled now. own is the spool that it has so far.
+func (e *engine) spool(rest int64, own int) int {
+	others := e.spooled.Load() - int64(own)
 	if s := e.memory.last.Load(); s != nil {
-		return budget.Budget(s.Budget).Spool(s.Used, e.spooled.Load(), rest)
+		return budget.Budget(s.Budget).Spool(s.Used, others, rest)
 	}
-	return assumedBudget.Spool(0, e.spooled.Load(), rest)
+	return assumedBudget.Spool(0, others, rest)
 }
 
 // refuse reports whether a new connection must be refused, and counts it.

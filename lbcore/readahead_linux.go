@@ -1,6 +1,8 @@
 package lbcore
 
 import (
+	"cmp"
+
 	"github.com/tandem-lb/tandem/lbcore/internal/budget"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
@@ -13,7 +15,8 @@ type readAhead struct {
 	pace  budget.Pace
 	spool int // see budget.Budget.Spool
 
-	live bool // the head says that the body is a live stream, which a spool would only delay
+	live  bool // the head announces a live stream
+	burst budget.Burst
 
 	// As of the end of the last turn:
 	moved   uint64
@@ -69,24 +72,34 @@ func (w *worker) readBuffer(limit int) []byte { return w.rbuf[:min(limit, readSi
 // endTurn is called when the exchange has done all that it can for now.
 func (x *exchange) endTurn() {
 	x.toClient.endTurn(x.w, x.rec.out, x.clientPending())
-	if r := &x.toClient; r.waiting && r.spool == 0 && r.pace.Large() && !r.done && x.up != nil {
-		r.beginSpool(x.w, x.up.ownSocket())
+	if x.up != nil {
+		x.spoolResponse()
 	}
 	x.toBackend.endTurn(x.w, x.rec.in, x.up != nil && x.upstreamPending())
 }
 
-// beginSpool makes room in the sender's socket for what the receiver does not take yet. The relay must be busy.
-func (r *relay) beginSpool(w *worker, sender int) {
-	rest := r.body.Rest()
-	if rest == 0 && !r.live {
-		rest = budget.UnknownRest
+// spoolResponse makes room in the backend's socket for what the client does not take yet.
+func (x *exchange) spoolResponse() {
+	r, sender := &x.toClient, x.up.ownSocket()
+	mayBeLive := r.live || x.tunnel.open
+	bursts := mayBeLive && r.burst.Lasts(x.w.Now(), x.up.readable)
+	switch {
+	case !r.waiting || !r.pace.Large() || r.done:
+	case bursts:
+		r.growSpool(x.w, sender, budget.BurstRest(loop.Buffered(sender)))
+	case !mayBeLive && r.spool == 0:
+		r.growSpool(x.w, sender, cmp.Or(r.body.Rest(), budget.UnknownRest))
 	}
-	spool := w.engine.spool(rest)
-	if spool == 0 || sender == noSocket {
+}
+
+// growSpool fits the spool to the bytes that are expected. The relay must be busy.
+func (r *readAhead) growSpool(w *worker, sender int, rest int64) {
+	spool := w.engine.spool(rest, r.spool)
+	if spool <= r.spool || sender == noSocket {
 		return
 	}
+	w.engine.spooled.Add(int64(spool - r.spool))
 	r.spool = spool
-	w.engine.spooled.Add(int64(spool))
 	if buffer, isTCP := loop.ReceiveBufferOf(sender); isTCP {
 		buffer.Fit(0, spool)
 		loop.OfferWindow(sender)

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 )
@@ -36,7 +38,6 @@ func TestAResponseIsSpooledAndTheRoomGivenBack(t *testing.T) {
 			t.Parallel()
 			uploads := make(chan net.Conn, 1)
 			backend := httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
-				w.Header().Set("Content-Type", "video/mp2t")
 				if r.URL.RawQuery == "sized" {
 					w.Header().Set("Content-Length", "16000000")
 				}
@@ -69,13 +70,9 @@ func TestAResponseIsSpooledAndTheRoomGivenBack(t *testing.T) {
 				must(t, err)
 				return c
 			}
-			live := send("GET /endless HTTP/1.1\r\nHost: x\r\n\r\n")
-			readSlowly(t, l.Proxy, live, 6<<20)
-			l.waitStalled()
-			if got := lbcore.Spooled(l.Proxy); got != 0 && mode != "TCP" {
-				t.Errorf("a live stream has a spool of %d bytes", got)
-			}
-			live.Close()
+			long := send("GET /endless HTTP/1.1\r\nHost: x\r\n\r\n")
+			readSlowly(t, l.Proxy, long, 6<<20)
+			long.Close()
 
 			download := send("GET /endless?sized HTTP/1.1\r\nHost: x\r\n\r\n")
 			testenv.Until(t, "the spool is counted and fills", func() bool {
@@ -99,30 +96,61 @@ func TestAResponseIsSpooledAndTheRoomGivenBack(t *testing.T) {
 	}
 }
 
-// Without a spool, a slow client holds a sync worker until the app's timeout cuts the response.
-func TestABodyWithoutALengthIsSpooledUnlessItIsLive(t *testing.T) {
+// Without a spool, a slow client holds a sync worker until the app's timeout cuts the response. With one, a live stream
+// lags.
+func TestALiveStreamIsSpooledOnlyAsFarAsItComesInABurst(t *testing.T) {
+	const ok = "HTTP/1.1 200 OK\r\n"
 	for _, c := range []struct {
-		field, value string
-		spooled      bool
+		name, head string
+		mayBeLive  bool
 	}{
-		{"Content-Type", "text/HTML ; charset=utf-8", true},
-		{"Content-Type", "application/json", true},
-		{"Content-Disposition", "attachment; filename=orders.xlsx", true},
-		{"Content-Disposition", "inline", true},
-		{"Content-Type", "Video/MP2T", false},
-		{"Content-Type", "multipart/x-mixed-replace; boundary=frame", false},
-		{"Content-Type", "text/event-stream", false},
+		{"page", ok + "Content-Type: text/HTML ; charset=utf-8\r\n", false},
+		{"no type", ok, false},
+		{"film with a length", ok + "Content-Type: video/mp4\r\nContent-Length: 16000000\r\n", false},
+		{"attachment", ok + "Content-Type: video/mp4\r\nContent-Disposition: attachment; filename=a.mp4\r\n", false},
+		{"video", ok + "Content-Type: Video/MP2T\r\n", true},
+		{"camera", ok + "Content-Type: multipart/x-mixed-replace; boundary=frame\r\n", true},
+		{"events", ok + "Content-Type: text/event-stream\r\n", true},
+		{"WebSocket", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n", true},
+		{"TCP", ok, true},
 	} {
-		t.Run(c.value, func(t *testing.T) {
-			l := newTestbed(t, one(httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
-				w.Header().Set(c.field, c.value)
-				endless(w, r)
-			})))
-			l.send("/endless")
-			l.waitStalled()
-			testenv.Until(t, "all but a live stream have a spool", func() bool {
-				return (lbcore.Spooled(l.Proxy) > 0) == c.spooled
+		begin := func(t *testing.T) (*testbed, *rawConn) {
+			backend, conns := heldBackend(t, "b")
+			l := newTestbed(t, one(backend), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+				if c.name == "TCP" {
+					f.Mode = lbcore.ModeTCP
+				}
 			})
+			l.dial().send("GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
+			app := <-conns
+			app.send(c.head + "\r\n")
+			return l, app
+		}
+		flood := func(app *rawConn) {
+			for err := error(nil); err == nil; {
+				_, err = app.Write(zeros[:])
+			}
+		}
+		const large = 2 << 20
+		t.Run(c.name+"/at once", func(t *testing.T) {
+			l, app := begin(t)
+			go flood(app)
+			testenv.Until(t, "it is spooled", func() bool { return lbcore.Spooled(l.Proxy) >= large })
+		})
+		t.Run(c.name+"/as it is made", func(t *testing.T) {
+			l, app := begin(t)
+			for lbcore.Spooled(l.Proxy) == 0 {
+				app.send(string(zeros[:]))
+				testenv.Until(t, "the picture arrives", app.delivered)
+				lbcore.Settle(l.Proxy)
+			}
+			l.advance(time.Second)
+			go flood(app)
+			testenv.Until(t, "the app's own buffer fills", func() bool { return !app.has(unix.POLLOUT) })
+			l.waitStalled()
+			if got := lbcore.Spooled(l.Proxy); got < large != c.mayBeLive {
+				t.Errorf("it has a spool of %d bytes", got)
+			}
 		})
 	}
 }

@@ -29,9 +29,12 @@ var (
 	liveKind    = transferKind{name: "live", chunked: true}
 	reusedKind  = transferKind{name: "live-reused", chunked: true, reused: true}
 	tunnelKind  = transferKind{name: "tunnel", chunked: true, tcp: true}
+	passedKind  = transferKind{name: "tunnel-sized", size: 6e6, tcp: true}
 	uploadKind  = transferKind{name: "upload", size: longBody, upload: true}
 
-	allKinds  = []transferKind{shortKind, sizedKind, longKind, chunkedKind, liveKind, reusedKind, tunnelKind, uploadKind}
+	allKinds = []transferKind{
+		shortKind, sizedKind, longKind, chunkedKind, liveKind, reusedKind, tunnelKind, passedKind, uploadKind,
+	}
 	bulkKinds = []transferKind{shortKind, sizedKind, chunkedKind, uploadKind}
 )
 

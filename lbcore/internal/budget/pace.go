@@ -30,8 +30,8 @@ const (
 	// A spool holds up to maxSpool. A body beyond longBody holds its sender for long anyway.
 	maxSpool = 2 * MaxAhead
 	longBody = 8 * MaxAhead
-	// UnknownRest stands for the rest of a body without a length, or of a tunnel. Without a spool, a slow client of
-	// these would run into the timeouts of the app.
+	// UnknownRest stands for the rest of a body without a length. Without a spool, a slow client would run into the
+	// timeouts of the app.
 	UnknownRest = maxSpool
 
 	// From farRTT on, each round trip that a small first window adds is felt by the client. A body that may
