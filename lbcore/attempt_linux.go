@@ -201,12 +201,14 @@ func (x *exchange) failed(kind failureKind, err error) {
 	u := x.up
 	b := u.b
 	code := u.resetCode()
+	err = x.explain(kind, err)
 	if x.responseStarted {
 		x.recordFailure(b, kind, err)
 		if x.passReset(code) {
 			return
 		}
 		x.rec.setTermination(kind.termination(x.responseStarted))
+		x.logFailure(b, kind, err, 0)
 		x.fail(502)
 		return
 	}
@@ -243,12 +245,13 @@ func (x *exchange) failed(kind failureKind, err error) {
 		x.c.count().badGateway.Add(1)
 	}
 	x.rec.setTermination(kind.termination(x.responseStarted))
+	x.logFailure(b, kind, err, next.status)
 	x.fail(next.status)
 }
 
 // recordFailure records a failure of the backend, unless it has only declined the request.
 func (x *exchange) recordFailure(b *Backend, kind failureKind, err error) {
-	if kind == connClosed && err == unix.ECONNREFUSED {
+	if kind == connClosed && errors.Is(err, unix.ECONNREFUSED) {
 		return // it has refused a stream, or left with GOAWAY: see readStream
 	}
 	b.recordFailure(&b.slots[x.w.slot].count, &x.pool.cfg.Outlier, kind, err, x.w.Now()-x.since)

@@ -339,10 +339,7 @@ func (b *Backend) snapshot() BackendSnapshot {
 		s.CheckedAt, s.Busy, s.Suspect = time.Time{}, false, false
 	}
 	if t := b.lastError.Load(); t != nil {
-		s.LastError, s.LastErrorAt = t.kind.String(), t.at
-		if t.err != nil {
-			s.LastError += ": " + t.err.Error()
-		}
+		s.LastError, s.LastErrorAt = t.kind.describe(t.err), t.at
 	}
 	for i := range b.slots {
 		s.Counters.add(&b.slots[i].count)

@@ -273,7 +273,7 @@ func (c *client) parse(buf []byte) bool {
 		if err.Status == 413 { // the head itself is whole and valid
 			x.prepareEarlyCORS()
 		}
-		c.refuse(err.Status, err.Reason)
+		c.refuse(err.Status, err.Reason, func() string { return x.req.Explain(err) })
 		return true
 	case n == 0:
 		if len(x.in) == 0 {
@@ -287,8 +287,9 @@ func (c *client) parse(buf []byte) bool {
 }
 
 // refuse answers a request that is malformed or not allowed.
-func (c *client) refuse(status int, reason string) {
+func (c *client) refuse(status int, reason string, flaw func() string) {
 	c.count().refuse(status)
+	c.x.logRefusal(status, reason, flaw)
 	c.x.rec.setTermination(byProxy, inRequest, reason)
 	c.phase = phaseBusy
 	c.x.sendError(status)

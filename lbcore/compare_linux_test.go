@@ -121,6 +121,7 @@ func (r otherProxy) start(t *testing.T, backend string) (addr string) {
 	must(t, os.WriteFile(conf, []byte(r.conf(dir, addr, backend)), 0o600))
 	cmd := exec.Command(r.path, r.run(conf)...)
 	cmd.Stderr = os.Stderr
+	cmd.Env = append(os.Environ(), "HOME="+dir, "XDG_CONFIG_HOME="+dir, "XDG_DATA_HOME="+dir) // Caddy writes there
 	must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 	testenv.Until(t, r.name+" listens", func() bool {

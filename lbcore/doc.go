@@ -123,9 +123,9 @@
 //   - A client or backend may end its TLS connection without close_notify. In a tunnel, or if the framing shows
 //     that the message is whole, this is an orderly end. A body that ends with the backend's connection counts
 //     as cut off then (RFC 9112, 9.8).
-//   - Trailers are passed on to a receiver that speaks HTTP/2, if the message has no Content-Length; otherwise
-//     they are dropped. A body that ends with the backend's connection is framed as chunked for HTTP/1.1
-//     clients.
+//   - Trailers of a response are passed on, and those of a request to a backend that speaks HTTP/2. They are dropped
+//     if the message has a Content-Length, or the client speaks HTTP/1.0. A body that ends with the backend's
+//     connection is framed as chunked for HTTP/1.1 clients.
 //
 // The engine needs Linux. Elsewhere the package compiles, its pure parts work, and [New] returns an error.
 package lbcore

@@ -224,6 +224,6 @@ func (x *exchange) park(buf []byte, n int) {
 	if len(x.in) == 0 { // otherwise buf is x.in
 		x.in = append(x.w.get(len(buf)), buf...)
 		_, _ = x.req.Parse(x.in, &x.view.limits) // it has been parsed before
-		x.escapeTarget()
+		x.cleanTarget()
 	}
 }

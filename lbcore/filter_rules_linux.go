@@ -16,11 +16,15 @@ func newRouter(v *frontendView) filter {
 	return filterFunc((*exchange).matchRule)
 }
 
-// escapeTarget makes rules, filters, sign-in services and the backend agree on a percent sign that begins no escape. It
-// follows each parse of the head. Where nothing can protect a path, the target stays as it was sent.
-func (x *exchange) escapeTarget() {
-	if v := x.view; len(v.cfg.Filters) > 0 || v.rules != nil && !v.cfg.RawPaths {
+// cleanTarget makes rules, filters, sign-in services and the backend agree on a percent sign that begins no escape, and
+// on a segment ".". It follows each parse of the head. Where nothing can protect a path, the target stays as it was sent.
+func (x *exchange) cleanTarget() {
+	v := x.view
+	if len(v.cfg.Filters) > 0 || v.rules != nil && !v.cfg.RawPaths {
 		x.req.Target = route.EscapeStrayPercent(x.req.Target)
+	}
+	if v.rules != nil && v.rules.table.RefusesDots() || v.table != nil && v.table.conditions.RefusesDots() {
+		x.req.Target = route.RemoveSingleDots(x.req.Target)
 	}
 }
 
@@ -63,6 +67,7 @@ func (x *exchange) routeRequest() route.Request {
 
 func (x *exchange) badRequest(reason string) step {
 	x.c.count().badRequest.Add(1)
+	x.logRefusal(400, reason, func() string { return filterFlaws[reason] })
 	return x.reject(400, reason)
 }
 

@@ -26,6 +26,7 @@ type frontend struct {
 	conns   *limit.Conns // open connections by source
 
 	handshakeLog handshakeLog
+	refusalLog   logLimiter
 
 	// For the sources' rates; guarded by Proxy.mu.
 	buckets    *limit.Buckets // nil: there are none

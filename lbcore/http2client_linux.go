@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/h2"
+	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 	"golang.org/x/net/http2"
 )
@@ -509,7 +510,7 @@ func (h *h2session) open(s *h2.Stream) {
 	if s.TooLarge {
 		v.x = c.w.newExchange(v)
 		v.x.setView(c.f.view.Load())
-		v.refuse(431, "head-too-large")
+		v.refuse(431, "head-too-large", http1.HeadTooLarge.Flaw)
 	}
 	v.run()
 }

@@ -35,7 +35,8 @@ type h2UpstreamConn struct {
 	retired             bool // takes no more streams
 	upstreamWriteClosed bool // the backend reads no more, but responses may still come
 	errno               syscall.Errno
-	dead                bool // the connection has ended with errno
+	dead                bool      // the connection has ended with errno
+	violation           *h2.Error // how the backend has broken the protocol; nil: it has not
 }
 
 // h2UpstreamStream carries the bytes of an upstream that is a stream of an HTTP/2 connection.
@@ -150,7 +151,7 @@ func (t *h2UpstreamConn) read() bool {
 			t.onStreamEvent(s)
 		}
 		if err != nil {
-			t.dead, t.errno = true, unix.EPROTO
+			t.dead, t.errno, t.violation = true, unix.EPROTO, err
 		}
 		if k == 0 {
 			break
@@ -293,6 +294,26 @@ func (u *upstream) resetCode() http2.ErrCode {
 		return 0
 	}
 	return u.stream.s.Code()
+}
+
+// whyEnded says why the stream has ended early, or returns "" if only its connection has.
+func (c *h2UpstreamStream) whyEnded() string {
+	reset, refused := c.s.Reset()
+	switch t := c.conn; {
+	case c.s.Flaw() != "":
+		return "its response has " + c.s.Flaw()
+	case refused:
+		return "it refused the HTTP/2 stream"
+	case c.s.Code() != 0:
+		return "it reset the HTTP/2 stream with " + c.s.Code().String()
+	case t.dead && !t.conn.GotSettings():
+		return "it did not begin HTTP/2, so the pool's protocol or tls may be wrong for this port"
+	case t.violation != nil:
+		return "it broke the rules of HTTP/2: " + t.violation.Reason
+	case reset:
+		return "the HTTP/2 stream ended early, or broke the rules of HTTP/2"
+	}
+	return ""
 }
 
 // passReset passes on that the backend has reset a gRPC call. Each code has a meaning for the call's client,

@@ -22,6 +22,7 @@ type Pool struct {
 	slots []poolSlot               // one per loop
 
 	departures departures
+	failureLog logLimiter
 
 	waiting      atomic.Int64 // requests in the queues of all loops
 	ejectRefused atomic.Uint64

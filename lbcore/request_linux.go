@@ -33,7 +33,7 @@ func (x *exchange) begin(buf []byte, n int) {
 		x.joinTrace(t)
 	}
 	x.captureRequest()
-	x.escapeTarget()
+	x.cleanTarget()
 	x.runFilters(buf, n)
 }
 
@@ -71,6 +71,7 @@ func (x *exchange) forward(buf []byte, n int) {
 func (x *exchange) countInvalid(err *http1.Error) {
 	x.c.count().refuse(err.Status)
 	x.rec.setTermination(byProxy, inRequest, err.Reason)
+	x.logRefusal(err.Status, err.Reason, err.Flaw)
 }
 
 // classify reports whether responses to a method have no body, and whether the method is idempotent (RFC 9110,

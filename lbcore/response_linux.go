@@ -126,7 +126,7 @@ func (x *exchange) forwardResponse(data []byte) {
 		n, err := x.resp.Parse(data, &x.view.limits, http1.RequestInfo{Head: x.headOnly, Upgrade: x.upgrade})
 		if err != nil {
 			x.deliver(out)
-			x.failed(malformed, err)
+			x.failed(malformed, explained{err, "it has " + x.resp.Explain(err)})
 			return
 		}
 		if n == 0 {
@@ -197,7 +197,7 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 	if final && !x.toBackend.done {
 		x.keepAlive = false // the rest of the request would have to be read and dropped
 	}
-	r := http1.ResponseOptions{Minor: x.minor, KeepAlive: x.keepAlive, Date: x.w.httpDate(), Trailers: x.c.via.stream != nil}
+	r := http1.ResponseOptions{Minor: x.minor, KeepAlive: x.keepAlive, Date: x.w.httpDate(), Trailers: true}
 	body := p.Body
 	if final {
 		r.Lines = x.filterResponse()
@@ -227,9 +227,7 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 		x.pool.slots[x.w.slot].latency.observe(took)
 		x.toClient.framing = framing.Kind
 		x.toClient.body.Reset(body, 0, true)
-		if x.c.via.stream != nil {
-			x.toClient.body.KeepTrailers()
-		}
+		x.toClient.body.KeepTrailers()
 		if framing.Kind == http1.UntilClose {
 			x.keepAlive = false
 		}

@@ -338,6 +338,14 @@ func (k failureKind) String() string {
 	return "unknown"
 }
 
+// describe is String with the cause, if there is one.
+func (k failureKind) describe(cause error) string {
+	if cause == nil || k == unacked {
+		return k.String()
+	}
+	return k.String() + ": " + cause.Error()
+}
+
 // factsOf returns what decideRetry needs to know of b.
 func (v *poolView) factsOf(b *Backend) backendFacts {
 	f := backendFacts{gone: b.gone(), othersLeft: v.trustsAnotherThan(b)}

@@ -60,10 +60,7 @@ func (f *frontend) handshakeFailed(log *slog.Logger, n *tlsCounts, client netip.
 		shown := e.UnverifiedCertificates[0]
 		attrs = append(attrs, "subject", clipForLog(shown.Subject.String()), "issuer", clipForLog(shown.Issuer.String()))
 	}
-	if unlogged > 0 {
-		attrs = append(attrs, "not_logged", unlogged)
-	}
-	log.Info("a TLS handshake has failed", attrs...)
+	log.Info("a TLS handshake has failed", withUnlogged(attrs, unlogged)...)
 }
 
 // handshakeErrorText names the authority if the fault is in its certificate, which package x509 does not say.

@@ -245,6 +245,8 @@ type tlsConn struct {
 	truncated       bool // the connection ended before the stream did (close_notify)
 	closeNotifySent bool // we have sent the end of our stream (close_notify)
 
+	alert error // with which a backend has ended the connection after the handshake; nil: there was none
+
 	ciphertext []byte // waits for the socket, which has taken the first written bytes
 	written    int
 

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
+	"net"
 	"slices"
 	"syscall"
 	"time"
@@ -562,6 +563,10 @@ func (u *upstream) readTLS(buf []byte) (n int, ok bool, errno syscall.Errno) {
 		return 0, false, 0
 	case errors.Is(err, io.EOF) && (!u.tls.truncated || u.x != nil && u.x.tunnel.open): // many servers leave out close_notify
 		return 0, true, 0
+	}
+	// In TLS 1.3, a backend that wants a client certificate says so only now.
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
+		u.tls.alert = op.Err
 	}
 	return 0, true, unix.ECONNRESET
 }

@@ -21,8 +21,9 @@
 //   - several slashes stay as they are, or count as one;
 //   - an escaped escape, such as %252F, is decoded once, or twice.
 //
-// Segments that are "." or ".." under any of these readings are always refused. Clients resolve them (RFC 3986,
-// 5.2.4), so only an attacker sends them. None of this is done if no rule looks at paths.
+// Segments that are "." or ".." under any of these readings are always refused. Clients should resolve them (RFC
+// 3986, 5.2.4); for those that leave a plain ".", a caller can apply [RemoveSingleDots] first. None of this is done if no
+// rule looks at paths.
 //
 // Paths are compared byte by byte, so upper and lower case are different. A query is compared as it was sent, since
 // only the app knows how to decode it. Hosts are compared in lower case, without port and final dot.

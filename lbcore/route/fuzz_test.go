@@ -82,6 +82,7 @@ func FuzzNoServerReadsAnotherRule(f *testing.F) {
 		"/", "/admin/x", "//admin", "/a/..;/admin", "/a%2F..%2Fadmin", "/%252e%252e/admin", `/\admin`, "/%5cadmin", "/admin;/secret", "/admin%3B/secret",
 		"/admin/;%2Fsecret", "/login;x", "/x.php%00", "/x.php/", "/x.ph%70", "/a//login", "/admin//secret", "/admin/%2573ecret", "/.%2Fadmin",
 		"/%25%36%31dmin", "/%256%31dmin", "/%%36%31dmin", "/a/%2%65%2%65/admin", "/admin/50%",
+		"/./admin", "/admin/././secret", "/.//admin", "/login/.", "/./../admin", "/a/.%2e/./admin",
 	} {
 		f.Add(p)
 	}
@@ -96,7 +97,7 @@ func FuzzNoServerReadsAnotherRule(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Fuzz(func(t *testing.T, p string) {
-		if p = string(EscapeStrayPercent([]byte(p))); !sendable(p) {
+		if p = string(RemoveSingleDots(EscapeStrayPercent([]byte(p)))); !sendable(p) {
 			return
 		}
 		got := matchedRule(table, request("GET", "h", p))

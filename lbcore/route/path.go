@@ -107,6 +107,28 @@ func EscapeStrayPercent(target []byte) []byte {
 	return append(out, target[copied:]...)
 }
 
+// RemoveSingleDots returns a request target without the segments of its path that are ".", as apt sends them. If there
+// is none, it returns target itself. Escaped dots and ".." stay. A proxy should both match and forward the result.
+func RemoveSingleDots(target []byte) []byte {
+	path, _, _ := bytes.Cut(target, []byte("?"))
+	if !bytes.Contains(path, []byte("/./")) && !bytes.HasSuffix(path, []byte("/.")) {
+		return target
+	}
+	out := make([]byte, 0, len(target))
+	for segment := range bytes.SplitAfterSeq(path, []byte("/")) {
+		if s := string(segment); len(out) == 0 || s != "./" && s != "." {
+			out = append(out, segment...)
+		}
+	}
+	return append(out, target[len(path):]...)
+}
+
+// RefusesDots reports whether Match refuses a path with a dot segment.
+func (t *Table) RefusesDots() bool { return t.paths && !t.raw }
+
+// RefusesDots reports whether Match refuses a path with a dot segment.
+func (t *Filters) RefusesDots() bool { return t.byPath != 0 }
+
 func isHex(c byte) bool {
 	return '0' <= c && c <= '9' || 'a' <= c && c <= 'f' || 'A' <= c && c <= 'F'
 }

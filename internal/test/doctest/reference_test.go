@@ -33,7 +33,7 @@ func TestTheReferenceDescribesTheAccessLog(t *testing.T) {
 	proxy, http1 := readFlow(t, "lbcore"), readFlow(t, "lbcore/internal/http1")
 	termination := proxy.member("logRecord", "setTermination").(*types.Func).Signature().Params()
 	onlyOfResponses := func(reason string) bool { // the log has bad_gateway or cut for these
-		return slices.Contains([]string{"status-line", "status-code", "switching-protocols", "truncated"}, reason)
+		return slices.Contains([]string{"status-line", "tls", "http2", "status-code", "switching-protocols", "truncated"}, reason)
 	}
 	checkTables(t, "access-log.md", map[string]rows{
 		"JSON fields":        named(jsonFields(t)),

@@ -117,7 +117,7 @@ func (f *filter) differences() (note string) {
 		note += "; hosts are compared without port and in lower case"
 	}
 	if f.readsPath() {
-		note += "; since a filter looks at paths, one with a dot segment gets 400"
+		note += `; since a filter looks at paths, one with a segment ".." gets 400`
 		if !f.responses && !f.has("require_backends") {
 			note += ", and so does one that fits in only some of its readings"
 		}

@@ -1,11 +1,14 @@
 package h2
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
 // maxContinuations bounds the CONTINUATION frames of one header block, like nghttp2's limit of 8 and Envoy's.
@@ -156,11 +159,11 @@ func (c *Conn) open(b *block) (*Stream, *Error) {
 // onResponse handles the head of a server's response, interim responses included.
 func (c *Conn) onResponse(b *block) (*Stream, *Error) {
 	if b.large {
-		return c.streamError(b.id, http2.ErrCodeProtocol)
+		return c.malformed(b, "a head that is too large")
 	}
-	text, m, reason := responseText(c.text[:0], b.fields, b.ended, b.s.headOnly)
+	text, m, reason := responseText(c.text[:0], repairResponse(b.fields), b.ended, b.s.headOnly)
 	if reason != "" {
-		return c.streamError(b.id, http2.ErrCodeProtocol)
+		return c.malformed(b, reason)
 	}
 	c.keepText(text)
 	if m.interim {
@@ -180,33 +183,58 @@ func (c *Conn) onResponse(b *block) (*Stream, *Error) {
 const maxInterimText = 16 << 10
 
 func (c *Conn) trailers(b *block) (*Stream, *Error) {
-	switch {
-	case !b.ended, b.large:
-		return c.streamError(b.id, http2.ErrCodeProtocol)
+	if !b.ended || b.large {
+		return c.malformed(b, badTrailers)
+	}
+	if !c.cfg.Server {
+		b.fields = repairResponse(b.fields)
 	}
 	text, reason := trailerText(b.fields)
-	if reason != "" || !b.s.src.finish(text) {
-		return c.streamError(b.id, http2.ErrCodeProtocol)
+	switch {
+	case reason != "":
+		return c.malformed(b, reason)
+	case !b.s.src.finish(text):
+		return c.malformed(b, badLength)
 	}
 	b.s.end(true)
 	return b.s, nil
 }
 
-// Reasons for which a message is malformed (RFC 9113, 8.1.1). They are for tests and are not told to the peer.
+// malformed resets the stream of a block, and keeps the reason for its owner.
+func (c *Conn) malformed(b *block, reason string) (*Stream, *Error) {
+	b.s.flaw = reason
+	return c.streamError(b.id, http2.ErrCodeProtocol)
+}
+
+// What a malformed message has (RFC 9113, 8.1.1). The peer is not told.
 const (
-	badName       = "field name"
-	badValue      = "field value"
-	badConnection = "connection-specific field"
-	badTE         = "te"
-	badPseudo     = "pseudo-field"
-	badOrder      = "pseudo-field behind others"
-	missing       = "pseudo-field missing"
-	badTarget     = "path"
-	badHost       = "host differs from authority"
-	badLength     = "content-length"
-	badStatus     = "status"
-	badEnd        = "END_STREAM on an interim response"
+	badName       = "a header name with a capital letter or a forbidden character"
+	badValue      = "a control character in the header "
+	badConnection = "a header that HTTP/2 forbids: "
+	badTE         = "a TE other than trailers"
+	badPseudo     = "an unknown, repeated or invalid pseudo-header"
+	badOrder      = "a pseudo-header behind other headers"
+	missing       = "too few pseudo-headers"
+	badTarget     = "an invalid path"
+	badHost       = "a Host that differs from its authority"
+	badLength     = "a Content-Length that is invalid, repeated or untrue"
+	badStatus     = "an invalid status"
+	badEnd        = "no final status"
+	badTrailers   = "trailers that are too large, or do not end it"
 )
+
+// repairResponse does for a backend's fields what package http1 does. It also drops those that concern a connection
+// of HTTP/1.1, as some servers copy them from their app. They mean nothing here.
+func repairResponse(fields []hpack.HeaderField) []hpack.HeaderField {
+	for i, f := range fields {
+		if !validValue(f.Value) && f.Name != "content-length" {
+			fields[i].Value = string(http1.AppendText(nil, []byte(f.Value)))
+		}
+	}
+	return slices.DeleteFunc(fields, func(f hpack.HeaderField) bool {
+		return f.Name == "connection" || f.Name == "proxy-connection" || f.Name == "keep-alive" || f.Name == "upgrade"
+	})
+}
 
 // fieldsText appends all fields but the pseudo-fields, and returns the announced length of the body. Cookies become
 // one field (8.2.3).
@@ -223,11 +251,11 @@ func fieldsText(dst []byte, fields []hpack.HeaderField, trailers bool) (out []by
 		case !validName(f.Name):
 			return nil, 0, badName
 		case !validValue(f.Value):
-			return nil, 0, badValue
+			return nil, 0, badValue + f.Name[:min(len(f.Name), 64)]
 		}
 		switch f.Name {
 		case "connection", "proxy-connection", "keep-alive", "transfer-encoding", "upgrade":
-			return nil, 0, badConnection // 8.2.2
+			return nil, 0, badConnection + f.Name // 8.2.2
 		case "te":
 			if f.Value != "trailers" {
 				return nil, 0, badTE
@@ -328,17 +356,17 @@ func pseudo(fields []hpack.HeaderField) (p pseudoFields, reason string) {
 		case *at != nil:
 			return p, badPseudo
 		case !visible(f.Value):
-			return p, badValue
+			return p, badPseudo
 		}
 		*at = &f.Value
 	}
 	return p, ""
 }
 
-// visible wants what can stand in a start line.
+// visible wants what can stand in a start line. Package http1 judges the bytes that are not ASCII.
 func visible(s string) bool {
 	for i := range len(s) {
-		if s[i] <= ' ' || s[i] >= 0x7f {
+		if s[i] <= ' ' || s[i] == 0x7f {
 			return false
 		}
 	}
@@ -461,7 +489,7 @@ func responseText(dst []byte, fields []hpack.HeaderField, ended, headOnly bool) 
 func trailerText(fields []hpack.HeaderField) (text []byte, reason string) {
 	text, _, reason = fieldsText(nil, fields, true)
 	if len(text) > maxTrailers {
-		return nil, badValue
+		return nil, badTrailers
 	}
 	return text, reason
 }

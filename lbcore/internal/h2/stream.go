@@ -37,7 +37,8 @@ type Stream struct {
 	late        bool          // is in Conn.late
 	code        http2.ErrCode // why the peer has reset it
 	wasReset    bool
-	refused     bool // the peer has not processed it
+	refused     bool   // the peer has not processed it
+	flaw        string // see Flaw
 
 	sendWindow, recvWindow, unreturned int64
 	narrow                             bool // a client's stream has only its first window: see Widen
@@ -121,6 +122,9 @@ func (s *Stream) Ended() bool { return s.recvEnded }
 
 // Reset reports whether the stream was ended too early. refused says that the peer has certainly not processed it.
 func (s *Stream) Reset() (reset, refused bool) { return s.wasReset, s.refused }
+
+// Flaw says what the peer's message has, if the stream was reset because of that. It names no value.
+func (s *Stream) Flaw() string { return s.flaw }
 
 // Code is that of the peer's RST_STREAM.
 func (s *Stream) Code() http2.ErrCode { return s.code }

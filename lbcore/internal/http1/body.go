@@ -160,16 +160,15 @@ type Body struct {
 
 // A BodyReader finds the content in the bytes of a body. The zero value has no body. It keeps no bytes.
 type BodyReader struct {
-	kind     BodyKind
-	response bool
-	chunk    chunkReader
-	left     int64 // content bytes to come: of a Length body, or of the chunk
+	kind  BodyKind
+	chunk chunkReader
+	left  int64 // content bytes to come: of a Length body, or of the chunk
 }
 
 // Reset makes b ready for a new body. limit bounds the content of a chunked body, in bytes (413 beyond); 0
 // means no limit. Parse has already judged a Length. response makes every error a 502.
 func (b *BodyReader) Reset(body Body, limit int64, response bool) {
-	*b = BodyReader{kind: body.Kind, response: response, left: body.Length, chunk: chunkReader{limit: limit, padded: response}}
+	*b = BodyReader{kind: body.Kind, left: body.Length, chunk: chunkReader{limit: limit, response: response}}
 	if body.Kind == UntilClose {
 		b.left = math.MaxInt64
 	}
@@ -219,7 +218,7 @@ func (b *BodyReader) nextChunked(in []byte) (data []byte, n int, done bool, err 
 }
 
 func (b *BodyReader) fail(c code) *Error {
-	if b.response {
+	if b.chunk.response {
 		return &badGateway[c]
 	}
 	return &refused[c]
@@ -285,9 +284,10 @@ const (
 
 // A chunkReader reads the framing of a chunked body, byte by byte.
 type chunkReader struct {
+	response bool
+
 	state   uint8
 	digits  uint8  // of the size
-	padded  bool   // spaces may follow a size: some servers write sizes of a fixed width
 	limit   int64  // bytes of content in all, 0: no limit
 	size    uint64 // of the chunk
 	total   uint64 // of this and all earlier chunks; fewer than 2^63
@@ -384,7 +384,7 @@ func (r *chunkReader) extensionByte(c byte) code {
 		return longChunkExt
 	case r.state == chunkBWS && c == ';':
 		r.state = chunkExt
-	case r.state == chunkBWS && c == '\r' && r.padded:
+	case r.state == chunkBWS && c == '\r' && r.response: // some servers pad sizes to a fixed width
 		r.state = chunkSizeLF
 	case r.state == chunkBWS && c != ' ' && c != '\t':
 		return badChunkSize
@@ -404,6 +404,9 @@ func (r *chunkReader) trailerByte(c byte) code {
 	r.skipped++
 	if r.skipped > maxTrailer {
 		return longTrailer
+	}
+	if r.response && r.state == trailerValue {
+		c = cleanByte(c)
 	}
 	if code := r.trailerStep(c); code != ok || !r.keep || r.state == chunkLastLF || r.state == chunkDone {
 		return code

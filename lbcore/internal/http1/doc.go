@@ -14,7 +14,7 @@
 //	out = http1.AppendRequest(out[:0], &req, &http1.Forward{Client: addr, KeepAlive: true})
 //	out = http1.AppendChunk(out, data)       // if req.Body.Kind == http1.Chunked
 //
-// All slices point into the caller's buffer. A head may arrive in any pieces, and move between calls. The
+// All slices point into the caller's buffer, or into a copy if something was repaired or escaped. A head may arrive in any pieces, and move between calls. The
 // result is the same as if it had come at once, and so is the amount of work.
 //
 // # Promises
@@ -26,7 +26,7 @@
 //   - The same holds for a response. The exceptions are things that apps often do, and that RFC 9112 allows to
 //     accept: LF alone as line end, the same Content-Length twice, spaces after a chunk's size, and chunks
 //     although there is a Content-Length or the version is 1.0. The chunks count then, and the connection is
-//     not used again.
+//     not used again. An untidy head with only one meaning is repaired: see repair.go.
 //   - Messages are always sent on as HTTP/1.1 in origin-form, with framing fields of our own. Hop-by-hop
 //     fields and those that Connection names are left out, and so are trailers unless the caller asks for them.
 //     Connection cannot remove Host, framing, or X-Forwarded-*.
@@ -37,14 +37,13 @@
 //
 // # Where it is stricter than the RFCs, and where not
 //
-// These are refused although a recipient may accept or repair them: empty elements in Transfer-Encoding, in
-// requests identical repeated Content-Lengths and a single LF as line end, and in responses folded lines and
-// white space before a colon. A host is a name of letters, digits, ".", "-" and "_", or an address. A target is
-// visible ASCII without "#", so bytes above 0x7f must be escaped; "\" and "%00" are
-// refused in its path, since servers disagree about them. Minor versions above 1 are 505.
+// These are refused although a recipient may accept or repair them: empty elements in Transfer-Encoding, and in
+// requests identical repeated Content-Lengths and a single LF as line end. A host is a name of letters, digits, ".",
+// "-" and "_", or an address. A target has no "#"; "\" and "%00" are refused in its path, since servers disagree about
+// them. A request with a minor version above 1 gets 505.
 //
-// Accepted: bytes above 0x7f in field values, passed on as they are, and a status line without the space behind
-// its code. A request with a coding that is not implemented gets 501 even if chunked does not follow, where RFC
+// Accepted: bytes above 0x7f in field values, passed on as they are, and in a target, where they are escaped; an empty
+// Expect; and a status line without the space behind its code. A request with a coding that is not implemented gets 501 even if chunked does not follow, where RFC
 // 9112, 6.3 asks for 400.
 //
 // # Not here

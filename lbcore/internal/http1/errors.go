@@ -12,10 +12,11 @@ import (
 type Error struct {
 	Status int    // what to answer the client with: 400, 413, 414, 417, 431, 501, 505; always 502 for a response
 	Reason string // a short stable name such as "cl-and-te", for logs, counters and tests
+	code   code
 }
 
 // Error implements error.
-func (e *Error) Error() string { return "http1: " + e.Reason }
+func (e *Error) Error() string { return "it has " + e.Flaw() }
 
 // A code names one cause of refusal; it becomes an *Error once it is known from which side the message came.
 type code uint8
@@ -58,6 +59,8 @@ const (
 	otherExpect
 	largeBody
 	badStatusLine
+	speaksTLS
+	speaksHTTP2
 	badStatus
 	switching
 	badChunkSize
@@ -73,58 +76,63 @@ const (
 
 // refused has the client's response for each code.
 var refused = [codes]Error{
-	emptyLine:          {400, "empty-line"},
-	badMethod:          {400, "method"},
-	longMethod:         {501, "method-too-long"},
-	badTarget:          {400, "target"},
-	badTargetForm:      {400, "target-form"},
-	badTargetEscape:    {400, "target-escape"},
-	badTargetBackslash: {400, "target-backslash"},
-	connectMethod:      {501, "connect"},
-	badVersion:         {400, "version"},
-	otherVersion:       {505, "version-unsupported"},
-	longLine:           {414, "line-too-long"},
-	largeHead:          {431, "head-too-large"},
-	manyFields:         {431, "too-many-fields"},
-	bareCR:             {400, "bare-cr"},
-	bareLF:             {400, "bare-lf"},
-	controlByte:        {400, "control-byte"},
-	obsFold:            {400, "obs-fold"},
-	spaceBeforeColon:   {400, "space-before-colon"},
-	badName:            {400, "field-name"},
-	emptyName:          {400, "field-name-empty"},
-	lookalikeName:      {400, "field-name-lookalike"},
-	hostMissing:        {400, "host-missing"},
-	hostTwice:          {400, "host-twice"},
-	badHost:            {400, "host"},
-	clAndTE:            {400, "cl-and-te"},
-	clTwice:            {400, "cl-twice"},
-	badCL:              {400, "cl"},
-	teTwice:            {400, "te-twice"},
-	badTE:              {400, "te"},
-	otherTE:            {501, "te-unsupported"},
-	teIn10:             {400, "te-in-1.0"},
-	badConnection:      {400, "connection"},
-	manyOptions:        {400, "connection-options"},
-	otherExpect:        {417, "expect"},
-	largeBody:          {413, "body-too-large"},
-	badStatusLine:      {400, "status-line"},
-	badStatus:          {400, "status-code"},
-	switching:          {400, "switching-protocols"},
-	badChunkSize:       {400, "chunk-size"},
-	chunkOverflow:      {400, "chunk-overflow"},
-	badChunkExt:        {400, "chunk-ext"},
-	longChunkExt:       {400, "chunk-ext-too-long"},
-	badChunkEnd:        {400, "chunk-end"},
-	badTrailer:         {400, "trailer"},
-	longTrailer:        {400, "trailer-too-long"},
-	truncated:          {400, "truncated"},
+	emptyLine:          {400, "empty-line", emptyLine},
+	badMethod:          {400, "method", badMethod},
+	longMethod:         {501, "method-too-long", longMethod},
+	badTarget:          {400, "target", badTarget},
+	badTargetForm:      {400, "target-form", badTargetForm},
+	badTargetEscape:    {400, "target-escape", badTargetEscape},
+	badTargetBackslash: {400, "target-backslash", badTargetBackslash},
+	connectMethod:      {501, "connect", connectMethod},
+	badVersion:         {400, "version", badVersion},
+	otherVersion:       {505, "version-unsupported", otherVersion},
+	longLine:           {414, "line-too-long", longLine},
+	largeHead:          {431, "head-too-large", largeHead},
+	manyFields:         {431, "too-many-fields", manyFields},
+	bareCR:             {400, "bare-cr", bareCR},
+	bareLF:             {400, "bare-lf", bareLF},
+	controlByte:        {400, "control-byte", controlByte},
+	obsFold:            {400, "obs-fold", obsFold},
+	spaceBeforeColon:   {400, "space-before-colon", spaceBeforeColon},
+	badName:            {400, "field-name", badName},
+	emptyName:          {400, "field-name-empty", emptyName},
+	lookalikeName:      {400, "field-name-lookalike", lookalikeName},
+	hostMissing:        {400, "host-missing", hostMissing},
+	hostTwice:          {400, "host-twice", hostTwice},
+	badHost:            {400, "host", badHost},
+	clAndTE:            {400, "cl-and-te", clAndTE},
+	clTwice:            {400, "cl-twice", clTwice},
+	badCL:              {400, "cl", badCL},
+	teTwice:            {400, "te-twice", teTwice},
+	badTE:              {400, "te", badTE},
+	otherTE:            {501, "te-unsupported", otherTE},
+	teIn10:             {400, "te-in-1.0", teIn10},
+	badConnection:      {400, "connection", badConnection},
+	manyOptions:        {400, "connection-options", manyOptions},
+	otherExpect:        {417, "expect", otherExpect},
+	largeBody:          {413, "body-too-large", largeBody},
+	badStatusLine:      {400, "status-line", badStatusLine},
+	speaksTLS:          {400, "tls", speaksTLS},
+	speaksHTTP2:        {400, "http2", speaksHTTP2},
+	badStatus:          {400, "status-code", badStatus},
+	switching:          {400, "switching-protocols", switching},
+	badChunkSize:       {400, "chunk-size", badChunkSize},
+	chunkOverflow:      {400, "chunk-overflow", chunkOverflow},
+	badChunkExt:        {400, "chunk-ext", badChunkExt},
+	longChunkExt:       {400, "chunk-ext-too-long", longChunkExt},
+	badChunkEnd:        {400, "chunk-end", badChunkEnd},
+	badTrailer:         {400, "trailer", badTrailer},
+	longTrailer:        {400, "trailer-too-long", longTrailer},
+	truncated:          {400, "truncated", truncated},
 }
+
+// HeadTooLarge is the error for a request with too large a head.
+var HeadTooLarge = &refused[largeHead]
 
 // badGateway has the same reasons for messages from a backend: any error there is a 502 for the client.
 var badGateway = func() (t [codes]Error) {
 	for i, e := range refused {
-		t[i] = Error{Status: 502, Reason: e.Reason}
+		t[i] = Error{Status: 502, Reason: e.Reason, code: e.code}
 	}
 	return t
 }()

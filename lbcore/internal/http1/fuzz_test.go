@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -21,6 +22,7 @@ func FuzzRequest(f *testing.F) {
 	for _, c := range accepted {
 		f.Add([]byte(c.in), true)
 	}
+	f.Add([]byte("GET http://a/caf\xc3\xa9%\xe9?\xff HTTP/1.1\r\nHost: a\r\nExpect:\r\n\r\n"), false)
 	f.Add([]byte(browserRequest), false)
 	f.Add([]byte(wrkRequest), true)
 	f.Fuzz(func(t *testing.T, in []byte, trusted bool) {
@@ -28,6 +30,7 @@ func FuzzRequest(f *testing.F) {
 		var r Request
 		n, err := r.Parse(in, nil)
 		if n == 0 {
+			checkExplanation(t, &r.head, err)
 			return
 		}
 		forward := *plainForward
@@ -40,6 +43,9 @@ func FuzzRequest(f *testing.F) {
 		}
 		if trusted && second.Upgrade != first.Upgrade {
 			t.Fatalf("%q asks for %q, want %q", sent, second.Upgrade, first.Upgrade)
+		}
+		if !bytes.Equal(r.Target, escapeNonASCII(r.Target)) {
+			t.Fatalf("%q goes on unescaped", r.Target)
 		}
 		wantTarget, wantHost := first.Target, first.Host
 		if strings.HasPrefix(wantTarget, "?") {
@@ -99,6 +105,9 @@ func FuzzResponse(f *testing.F) {
 	for _, c := range badResponses {
 		f.Add([]byte(c.in), false, false)
 	}
+	for _, c := range repairedResponses {
+		f.Add([]byte(c[0]), false, false)
+	}
 	f.Add([]byte(typicalResponse), false, false)
 	f.Add([]byte(typicalResponse), true, false)
 	f.Add([]byte("HTTP/1.0 304 Not Modified\r\nContent-Length: 5\r\n\r\n"), false, true)
@@ -111,9 +120,12 @@ func FuzzResponse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte, headOnly, old bool) {
 		first := parseResponse(t, string(in), nil, headOnly)
 		var r Response
-		if n, _ := r.Parse(in, nil, requestInfoFor(headOnly)); n == 0 {
+		n, err := r.Parse(in, nil, requestInfoFor(headOnly))
+		if n == 0 {
+			checkExplanation(t, &r.head, err)
 			return
 		}
+		checkRepair(t, in[:n], &r)
 		p := &ResponseOptions{Minor: 1, KeepAlive: true}
 		if old {
 			p.Minor = 0
@@ -128,8 +140,42 @@ func FuzzResponse(f *testing.F) {
 			second.Upgrade != first.Upgrade || second.StatusReason != first.StatusReason || second.KeepAlive == (body.Kind == UntilClose) {
 			t.Fatalf("%q\nfirst  %+v\nsecond %+v", in, first, second)
 		}
+		var strict Response
+		strict.Reset()
+		done, c := strict.parse(sent, Limits{Head: MaxHead, Line: MaxHead, Fields: MaxFields}, requestInfoFor(headOnly))
+		if !done || c != ok || bytes.Count(sent, []byte("\n")) != bytes.Count(sent, []byte("\r\n")) {
+			t.Fatalf("%q goes on as %q, which needs a repair", in, sent)
+		}
 		compareResponseWithNetHTTP(t, sent, second, headOnly)
 	})
+}
+
+// checkRepair wants a head to end at its first empty line, and each field that frames it to be a line of the original.
+func checkRepair(t *testing.T, head []byte, r *Response) {
+	lines := strings.Split(strings.ReplaceAll(strings.TrimLeft(string(head), "\r\n"), "\r\n", "\n"), "\n")
+	if slices.Index(lines, "") != len(lines)-2 {
+		t.Fatalf("%q is taken for one head", head)
+	}
+	for i, f := range r.fields {
+		name, value := r.Field(i)
+		isOriginal := func(line string) bool {
+			rest, found := strings.CutPrefix(line, string(name)+":")
+			return found && strings.Trim(rest, " \t") == string(value)
+		}
+		if unrepaired.has(f.id) && !slices.ContainsFunc(lines, isOriginal) {
+			t.Fatalf("%q has no line %s: %s", head, name, value)
+		}
+	}
+}
+
+// checkExplanation wants text that is safe in a log. err may be nil.
+func checkExplanation(t *testing.T, h *head, err *Error) {
+	if err == nil {
+		return
+	}
+	if text := h.Explain(err); len(text) > 200 || strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' }) {
+		t.Fatalf("the explanation is %q", text)
+	}
 }
 
 func compareResponseWithNetHTTP(t *testing.T, sent []byte, want snapshot, headOnly bool) {

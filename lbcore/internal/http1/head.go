@@ -39,6 +39,8 @@ type head struct {
 	mark   int // end of the method, then of the target, then of a field's name
 	state  int
 
+	refusedIn int // the state in which the message was refused
+
 	response bool // field rules differ a little: see addField
 
 	seen      fieldSet         // IDs seen
@@ -56,6 +58,9 @@ func (h *head) reset() {
 	}
 	*h = head{fields: h.fields[:0]}
 }
+
+// refuse ends the message.
+func (h *head) refuse() { h.state, h.refusedIn = stateEnd, h.state }
 
 // NumFields returns the number of field lines, including those that will not be forwarded.
 func (h *head) NumFields() int { return len(h.fields) }
@@ -453,7 +458,7 @@ func (s fieldSet) has(id fieldID) bool { return s>>id&1 != 0 }
 
 const (
 	// hopByHop are never sent on (RFC 9110, 7.6.1 and 7.8). Transfer-Encoding is one of them because we write
-	// our own framing, Trailer and TE because trailers are dropped.
+	// our own framing, Trailer and TE because trailers may be dropped.
 	hopByHop fieldSet = 1<<fieldConnection | 1<<fieldKeepAlive | 1<<fieldProxyConnection | 1<<fieldTE | 1<<fieldTrailer |
 		1<<fieldTransferEncoding | 1<<fieldUpgrade | 1<<fieldHTTP2Settings
 

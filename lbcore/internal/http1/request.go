@@ -2,6 +2,7 @@ package http1
 
 import (
 	"bytes"
+	"unicode/utf8"
 )
 
 // A Request is the head of one request, as Parse found it. Reuse one for many messages: it keeps its storage.
@@ -10,7 +11,7 @@ type Request struct {
 	head
 
 	Method    []byte // a token, case-sensitive
-	Target    []byte // origin-form ("/a?b"; "?b" means "/?b", left by an absolute-form without a path) or "*"
+	Target    []byte // in ASCII: origin-form ("/a?b"; an absolute-form may leave "?b", which means "/?b") or "*"
 	Host      []byte // host[:port] of the absolute-form, else of Host; empty only in HTTP/1.0
 	Minor     int    // 0 or 1: HTTP/1.Minor
 	Body      Body   // None, Length or Chunked
@@ -19,6 +20,7 @@ type Request struct {
 	Upgrade   []byte // protocols asked for in Upgrade, rightly and none of them HTTP; nil otherwise
 
 	method, target, host span
+	unescaped            int // how many bytes of the target are not ASCII
 }
 
 // A span is a place in head.buf.
@@ -35,7 +37,7 @@ func (r *Request) Parse(buf []byte, lim *Limits) (n int, err *Error) {
 	done, c := r.parse(buf, r.limits(lim))
 	switch {
 	case c != ok:
-		r.state = stateEnd
+		r.refuse()
 		return 0, &refused[c]
 	case !done:
 		return 0, nil
@@ -101,7 +103,7 @@ func (r *Request) parse(buf []byte, lim Limits) (done bool, c code) {
 	if done, c = r.scanFields(lim); !done {
 		return false, c
 	}
-	return true, r.finish(lim.Body)
+	return true, r.finish(lim)
 }
 
 // requestLine goes on reading the request line (RFC 9112, 3).
@@ -127,6 +129,11 @@ func (r *Request) requestLine(b []byte) (done bool, c code) {
 		i := r.at
 		for i < len(b) && class[b[i]]&isTarget != 0 {
 			i++
+		}
+		for ; i < len(b) && (b[i] >= utf8.RuneSelf || class[b[i]]&isTarget != 0); i++ {
+			if b[i] >= utf8.RuneSelf {
+				r.unescaped++
+			}
 		}
 		r.at = i
 		switch {
@@ -196,8 +203,14 @@ func version(b []byte) (minor int, done bool, c code) {
 }
 
 // finish judges the message as a whole, once all of its fields are known.
-func (r *Request) finish(maxBody int64) code {
+func (r *Request) finish(lim Limits) code {
 	r.setSlices()
+	if r.unescaped > 0 {
+		r.Target = escapeNonASCII(r.Target)
+		if len(r.Method)+len(r.Target)+len("  HTTP/1.1") > lim.Line {
+			return longLine
+		}
+	}
 	if c := r.chooseHost(); c != ok {
 		return c
 	}
@@ -205,7 +218,7 @@ func (r *Request) finish(maxBody int64) code {
 	if c != ok {
 		return c
 	}
-	if maxBody > 0 && body.Length > maxBody {
+	if lim.Body > 0 && body.Length > lim.Body {
 		return largeBody
 	}
 	r.Body = body
@@ -213,7 +226,7 @@ func (r *Request) finish(maxBody int64) code {
 		return c
 	}
 	r.KeepAlive = r.persistent(r.Minor)
-	if r.seen.has(fieldExpect) {
+	if r.seen.has(fieldExpect) && len(r.last(fieldExpect)) > 0 { // an empty list expects nothing
 		if !equalFold(r.last(fieldExpect), "100-continue") {
 			return otherExpect
 		}
@@ -223,6 +236,20 @@ func (r *Request) finish(maxBody int64) code {
 		r.Upgrade = r.protocols()
 	}
 	return ok
+}
+
+// escapeNonASCII returns a target as a browser would send it. curl sends such bytes as they were typed.
+func escapeNonASCII(target []byte) []byte {
+	const hex = "0123456789ABCDEF"
+	escaped := make([]byte, 0, 3*len(target))
+	for _, c := range target {
+		if c < utf8.RuneSelf {
+			escaped = append(escaped, c)
+		} else {
+			escaped = append(escaped, '%', hex[c>>4], hex[c&15])
+		}
+	}
+	return escaped
 }
 
 // chooseHost requires exactly one valid Host in HTTP/1.1 (RFC 9112, 3.2). The authority of an absolute-form
@@ -261,8 +288,8 @@ func (r *Request) setSlices() {
 	}
 }
 
-// splitTarget judges the request target (RFC 9112, 3.2), once the request line is complete. Its bytes are known
-// to be visible ASCII without "#". What remains in r.target is the origin-form; r.host is the authority of an
+// splitTarget judges the request target (RFC 9112, 3.2), once the request line is complete. It is known to
+// have no "#", space or control character. What remains in r.target is the origin-form; r.host is the authority of an
 // absolute-form.
 //
 // Some bytes in the path are refused although the grammar allows them, because servers disagree about them:

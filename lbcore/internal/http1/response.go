@@ -17,6 +17,7 @@ type Response struct {
 	Upgrade       []byte // what a 101 switches to: after this head, the connection is no longer HTTP; else nil
 
 	reason span
+	repair repairer
 }
 
 // RequestInfo is what must be known about the request to read its response.
@@ -28,19 +29,46 @@ type RequestInfo struct {
 // Parse reads the head of a response at the start of buf, as Request.Parse does. Every error has Status 502. Interim
 // responses (1xx) are reported like others: see Interim. A 101 is an error unless it switches to what was asked for.
 func (r *Response) Parse(buf []byte, lim *Limits, asked RequestInfo) (n int, err *Error) {
-	if r.state == stateStart || r.state == stateEnd {
+	if r.state == stateStart && !r.repair.active || r.state == stateEnd {
 		r.Reset()
 	}
-	done, c := r.parse(buf, r.limits(lim), asked)
+	n, c := r.parseOrRepair(buf, r.limits(lim), asked)
 	switch {
 	case c != ok:
-		r.state = stateEnd
+		r.refuse()
 		return 0, &badGateway[c]
-	case !done:
-		return 0, nil
+	case n > 0:
+		r.state = stateEnd
 	}
-	r.state = stateEnd
-	return r.at, nil
+	return n, nil
+}
+
+// parseOrRepair returns the length of the head in buf, or 0 if it is incomplete.
+func (r *Response) parseOrRepair(buf []byte, lim Limits, asked RequestInfo) (int, code) {
+	if !r.repair.active {
+		done, c := r.parse(buf, lim, asked)
+		switch {
+		case done:
+			return r.at, c
+		case !c.repairable():
+			return 0, c
+		}
+		r.repair.active = true
+	}
+	lim.Head = max(lim.Head, r.repair.at)
+	r.buf = buf[:min(len(buf), lim.Head)]
+	n, c := r.repair.headLength(r.buf)
+	if n == 0 {
+		if c == ok && len(r.buf) == lim.Head {
+			c = largeHead
+		}
+		return 0, c
+	}
+	clean := appendRepaired(make([]byte, 0, n), buf[r.repair.start:n])
+	r.Reset()
+	lim.Head = min(len(clean), MaxHead) // it may have gained line ends
+	_, c = r.parse(clean, lim, asked)
+	return n, c
 }
 
 // Interim reports whether another response to the same request follows: 1xx, but not 101.

@@ -9,23 +9,17 @@ import (
 func response(lines string) string { return "HTTP/1.1 200 OK\r\n" + lines + "\r\n" }
 
 var badResponses = []struct{ section, in, reason string }{
-	{"2.2", "\r\nHTTP/1.1 200 OK\r\n\r\n", "status-line"},
 	{"2.2", "HTTP/1.1 200 OK\rX\r\n\r\n", "bare-cr"},
 	{"2.2", "HTTP/1.1 200\rX", "bare-cr"},
 	{"2.2", response("A: b\rc\r\n"), "bare-cr"},
 	{"2.2", response(" A: b\r\n"), "obs-fold"},
-	{"2.3", "HTTP/2.0 200 OK\r\n\r\n", "status-line"},
-	{"2.3", "HTTP/1.2 200 OK\r\n\r\n", "version-unsupported"},
 	{"2.3", "HTTP/1.x 200 OK\r\n\r\n", "status-line"},
 	{"2.3", "http/1.1 200 OK\r\n\r\n", "status-line"},
 	{"2.3", "ICY 200 OK\r\n\r\n", "status-line"},
-	{"4", "HTTP/1.1  200 OK\r\n\r\n", "status-line"},
-	{"4", "HTTP/1.1\t200 OK\r\n\r\n", "status-line"},
 	{"4", "HTTP/1.1 20 OK\r\n\r\n", "status-line"},
 	{"4", "HTTP/1.1 2000 OK\r\n\r\n", "status-line"},
 	{"4", "HTTP/1.1 +20 OK\r\n\r\n", "status-line"},
 	{"4", "HTTP/1.1 2x0 OK\r\n\r\n", "status-line"},
-	{"4", "HTTP/1.1 200\tOK\r\n\r\n", "status-line"},
 	{"4", "HTTP/1.1 200OK\r\n\r\n", "status-line"},
 	{"4", "HTTP/1.1 200 O\x00K\r\n\r\n", "control-byte"},
 	{"9110 15", "HTTP/1.1 099 OK\r\n\r\n", "status-code"},
@@ -40,14 +34,24 @@ var badResponses = []struct{ section, in, reason string }{
 	{"9110 8.6 101 with content", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\nContent-Length: 2\r\n\r\n", "switching-protocols"},
 	{"6.1 101 chunked", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\nTransfer-Encoding: chunked\r\n\r\n", "switching-protocols"},
 	{"4", "<html>\r\n", "status-line"},
-	{"5.1", response("A : b\r\n"), "space-before-colon"},
+	{"5.1", response("Transfer-Encoding\t: chunked\r\n"), "space-before-colon"},
+	{"5.1", response("A B : c\r\n"), "space-before-colon"},
+	{"5.2", response("Content-Length:\r\n 5\r\n"), "obs-fold"},
+	{"5.2", response("Transfer-Encoding: gzip,\r\n chunked\r\n"), "obs-fold"},
+	{"5.2", response("Connection: a,\r\n close\r\n"), "obs-fold"},
+	{"5.2", response("A: b\r\n c\rd\r\n"), "bare-cr"},
+	{"5.2", response("A: b\r\n c\x00\r\n"), "control-byte"},
+	{"5.2", response("A : b\r\n\r\r\nC: d\r\n"), "bare-cr"},
+	{"5.2", response("A: b\r\n" + strings.Repeat(" c\r\n", DefaultHead/4)), "head-too-large"},
+	{"9110 5.5", response("Content-Length: 5\x0b\r\n"), "control-byte"},
+	{"9110 5.5", response("Content-Length\x0b: 5\r\n"), "control-byte"},
+	{"9110 5.5", response("Transfer-Encoding: \x0cchunked\r\n"), "control-byte"},
+	{"2.2", strings.Repeat("\r\n", DefaultHead), "head-too-large"},
 	{"5.1", response("Content-Length : 5\r\n"), "space-before-colon"},
 	{"5.1", response("A\r\n"), "bare-cr"},
 	{"5", response(": b\r\n"), "field-name-empty"},
-	{"5.2", response("A: b\r\n c\r\n"), "obs-fold"},
 	{"9110 5.1", response("A@B: c\r\n"), "field-name"},
 	{"9110 5.5", response("A: b\x00\r\n"), "control-byte"},
-	{"9110 5.5", response("A: \x1b[2J\r\n"), "control-byte"},
 	{"6.1", response("Transfer-Encoding: gzip, chunked\r\n"), "te-unsupported"},
 	{"6.1", response("Transfer-Encoding: identity\r\n"), "te-unsupported"},
 	{"6.3", response("Transfer-Encoding: chunked, gzip\r\n"), "te"},
@@ -204,8 +208,8 @@ func TestEveryRefusalHasANameAndAnAnswer(t *testing.T) {
 		if g.Status != 502 || g.Reason != e.Reason {
 			t.Errorf("%s: %+v from a backend", e.Reason, g)
 		}
-		if got := e.Error(); got != "http1: "+e.Reason {
-			t.Error(got)
+		if e.code != c || g.code != c || flaws[c] == "" {
+			t.Errorf("%s has no words of its own", e.Reason)
 		}
 	}
 }

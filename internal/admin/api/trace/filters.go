@@ -17,11 +17,9 @@ type Filter struct {
 
 // applyFilters lists the filters that fit in a. It reports whether one of them ends the request. rule is the one that
 // routes the request, or nil, and pool is the frontend's.
-func (q *request) applyFilters(a *Result, filters []route.Filter, rule *route.Rule, pool string) (refused bool, err error) {
-	table, err := route.CompileFilters(filters)
-	if err != nil {
-		return false, err
-	}
+func (q *request) applyFilters(
+	a *Result, table *route.Filters, filters []route.Filter, rule *route.Rule, pool string,
+) (refused bool, err error) {
 	set, ok := table.Match(&q.r, new(route.Scratch))
 	if !ok {
 		a.Outcome, a.Status, a.Why = "refused", 400, "the path has a dot segment, or can be read in ways that meet different filters"

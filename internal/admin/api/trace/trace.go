@@ -271,12 +271,19 @@ func (q *request) explain(f settings.Routes) (*Result, error) {
 			return a, nil
 		}
 	}
+	filters, err := route.CompileFilters(f.Filters)
+	if err != nil {
+		return nil, err
+	}
+	if table.RefusesDots() || filters.RefusesDots() { // as the proxy does
+		q.r.Path = route.RemoveSingleDots(q.r.Path)
+	}
 	e := table.Explain(&q.r)
 	var winner *route.Rule
 	if e.Winner >= 0 {
 		winner = table.Rule(e.Winner)
 	}
-	if refused, err := q.applyFilters(a, f.Filters, winner, f.Pool); refused || err != nil {
+	if refused, err := q.applyFilters(a, filters, f.Filters, winner, f.Pool); refused || err != nil {
 		return a, err
 	}
 	a.Path = cmp.Or(e.Path, a.Path)

@@ -1,0 +1,96 @@
+package lbcore
+
+import (
+	"fmt"
+	"syscall"
+)
+
+// This file tells the operator why the proxy has failed or refused a request. No text has the value of a header, or a
+// target, since these may be secret.
+
+// explained is an error in plainer words.
+type explained struct {
+	err  error // may be nil
+	text string
+}
+
+func (e explained) Error() string { return e.text }
+func (e explained) Unwrap() error { return e.err }
+
+// explain adds what the exchange knows to the error of its attempt.
+func (x *exchange) explain(kind failureKind, err error) error {
+	if text := x.causeOf(kind, err); text != "" {
+		return explained{err, text}
+	}
+	return err
+}
+
+// causeOf returns "" if err says it all.
+func (x *exchange) causeOf(kind failureKind, err error) string {
+	u := x.up
+	_, isErrno := err.(syscall.Errno)
+	switch {
+	case kind == serverTimeout:
+		return fmt.Sprintf("server_timeout is %v", x.serverTimeout())
+	case kind != connClosed && kind != malformed, !isErrno && err != errEnded:
+		return ""
+	case u.stream != nil && u.stream.whyEnded() != "":
+		return u.stream.whyEnded()
+	case u.tls != nil && u.tls.alert != nil:
+		return "it ended TLS with an alert: " + u.tls.alert.Error()
+	case kind == malformed:
+		return err.Error() + " in the middle of it, as when a worker dies"
+	case u.reused:
+		return err.Error() + " after earlier requests; a worker has died, or the app has closed it as idle just then"
+	case !u.b.hasResponded() && u.tls == nil && u.stream == nil:
+		return err.Error() + "; it has never responded, so its port may expect TLS, or its workers may die"
+	}
+	return err.Error() + ", as when a worker dies"
+}
+
+// hasResponded reports whether the backend has ever given a request a valid response.
+func (b *Backend) hasResponded() bool {
+	for i := range b.slots {
+		for class := range b.slots[i].count.responses {
+			if b.slots[i].count.responses[class].Load() > 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// logFailure logs why a client gets no whole response from b. status is 0 if the response has begun.
+func (x *exchange) logFailure(b *Backend, kind failureKind, err error, status int) {
+	cause := clipForLog(kind.describe(err))
+	unlogged, ok := b.pool.failureLog.admit(b.id+" "+cause, x.w.Now())
+	if !ok {
+		return
+	}
+	msg := "a request has failed"
+	attrs := []any{"frontend", x.c.f.name, "pool", b.pool.name, "backend", b.id, "addr", b.address()}
+	switch {
+	case x.raw:
+		msg = "a connection has failed"
+	case status == 0:
+		msg = "a response was cut off"
+	default:
+		attrs = append(attrs, "status", status)
+	}
+	x.w.log.Warn(msg, withUnlogged(append(attrs, "cause", "the backend "+cause), unlogged)...)
+}
+
+// filterFlaws has what a request has, by the reasons for which rules and filters respond with 400.
+var filterFlaws = map[string]string{
+	"ambiguous_path": `a path with "..", or one that servers read in ways for which different rules or filters apply`,
+	"ambiguous_key":  "too many different values for a limit by key",
+	"no_host":        "no host, which a redirect needs",
+}
+
+// logRefusal logs why a request is refused as malformed. flaw says what it has.
+func (x *exchange) logRefusal(status int, reason string, flaw func() string) {
+	if unlogged, ok := x.c.f.refusalLog.admit(reason, x.w.Now()); ok {
+		attrs := []any{"frontend", x.c.f.name, "client", x.c.source(), "status", status, "reason", reason}
+		x.w.log.Info("a request was refused", withUnlogged(append(attrs, "cause", "it has "+flaw()), unlogged)...)
+	}
+}
