@@ -38,6 +38,7 @@ type service struct {
 	atMaxConn  bool                     // a frontend does not accept connections, and is near a limit for them
 	shortOfCPU string                   // a balancer that does not accept them, and lacks processor time
 	backends   map[string]status.Recent // by the name that an operator types
+	last       lastFailure              // of the backends that have recently failed clients
 }
 
 // failingServices returns the pools and the frontends that have an outage, each with the worst first.
@@ -102,8 +103,11 @@ func (s *service) addPool(p *status.Pool) {
 		b := &p.Backends[i]
 		s.limited = s.limited || b.MaxConn > 0
 		s.overloaded = s.overloaded || isOverloaded(b)
+		name := strings.TrimPrefix(b.ID, status.StaticPrefix)
+		if b.Recent != nil && b.Recent.BadGateway+b.Recent.Timeout > 0 {
+			s.last.observe(name, b)
+		}
 		if b.Recent != nil && (b.State == status.BackendUp || !b.Recent.Idle) { // otherwise it no longer gets requests
-			name := strings.TrimPrefix(b.ID, status.StaticPrefix)
 			sum := s.backends[name]
 			sum.Merge(b.Recent)
 			s.backends[name] = sum
@@ -164,6 +168,9 @@ func (s *service) trouble(c status.Cluster) Trouble {
 	} else {
 		t.Do = s.remedy(c)
 	}
+	if t.Cause == status.BadGateway || t.Cause == status.Timeout {
+		t.What += s.last.sentence()
+	}
 	return t
 }
 
@@ -221,6 +228,8 @@ func (s *service) remedy(c status.Cluster) string {
 		return "if the status says that memory is short, raise proxy.max_memory_bytes; otherwise see the field reason in the access log"
 	case !s.isPool:
 		return "'tandem top' shows which pools have the errors"
+	case cause == status.BadGateway:
+		return "remove the cause of the last failure; the balancer's log names each cause, with its backend"
 	case cause == status.NoBackend:
 		return "tandem backends " + quote(s.name)
 	case cause == status.QueueLimit, slow && s.queueing:

@@ -68,8 +68,8 @@ func matches(name string, names []string, host bool) bool {
 }
 
 // WhyBackend explains why a backend gets no requests, or says that it gets some. If a name matches several backends,
-// the story is about the one that fails most clients, or else the first one without requests.
-// An app whose agent has left counts only if nothing else matches.
+// the story is about the one that fails most clients, or else the first one without requests, or else the one that has
+// failed last. An app whose agent has left counts only if nothing else matches.
 // ok is false if no balancer knows the name.
 func WhyBackend(c status.Cluster, name string, all []status.Entry) (story status.Story, ok bool) {
 	for _, host := range []bool{false, true} {
@@ -167,6 +167,9 @@ func recentOf(same []backendView) (sum status.Recent) {
 
 func storyOf(c status.Cluster, name string, seen []backendView, all []status.Entry) status.Story {
 	first := firstWithoutRequests(seen)
+	if first.b.Why == "" {
+		first = slices.MaxFunc(seen, func(a, b backendView) int { return a.b.LastAt.Compare(b.b.LastAt) })
+	}
 	if worst := slices.MaxFunc(seen, func(a, b backendView) int { return cmp.Compare(a.unserved(), b.unserved()) }); worst.unserved() > 0 {
 		first = worst
 	}
@@ -181,7 +184,9 @@ func storyOf(c status.Cluster, name string, seen []backendView, all []status.Ent
 	}
 	story := status.Story{Complete: true, Events: eventsOf(names, ofPool), Next: nextFor(first, same)}
 	var rate status.Live
+	var last lastFailure
 	for _, s := range same {
+		last.observe("it", &s.b)
 		story.Sure = append(story.Sure, seenBy(s))
 		if s.b.Live != nil {
 			rate.Requests += s.b.Live.Requests
@@ -189,6 +194,7 @@ func storyOf(c status.Cluster, name string, seen []backendView, all []status.Ent
 		}
 	}
 	story.Headline, story.Why = verdict(c, first, same, rate)
+	story.Why += last.sentence()
 	var others []string
 	for _, s := range seen {
 		if id := quote(s.pool + "/" + strings.TrimPrefix(s.b.ID, status.StaticPrefix)); s.id() != first.id() && !slices.Contains(others, id) {
@@ -224,11 +230,11 @@ func verdict(c status.Cluster, first backendView, same []backendView, rate statu
 	case first.b.Full:
 		return who + " turns new clients away", "It has too many connections. It counts as up, so that it keeps its sessions and its role."
 	case rate.Errors > 0:
-		return fmt.Sprintf("%s fails %.1f requests a second", who, rate.Errors), "It is up" + lastFailure(same)
+		return fmt.Sprintf("%s fails %.1f requests a second", who, rate.Errors), "It is up."
 	case recent.Unserved() > 0:
 		return who + either(IsOutage(&recent), " is up, but fails its clients", " is up, with a few errors"), "It did not serve " + failures(recent) + "."
 	case rate.Requests > 0:
-		return fmt.Sprintf("%s gets requests: %.1f a second", who, rate.Requests), "Nothing is wrong with it."
+		return fmt.Sprintf("%s gets requests: %.1f a second", who, rate.Requests), "Nothing is wrong with it now."
 	case current > 0:
 		return fmt.Sprintf("%s is serving %s", who, plural.Count(current, "request or connection", "requests or connections")), "It is up; no new one has come in the last seconds."
 	}
@@ -276,15 +282,6 @@ func forwardVerdict(c status.Cluster, who, id string) (headline, why string) {
 		}
 	}
 	return "", ""
-}
-
-// lastFailure says how the last failed request to the backend failed, over all balancers.
-func lastFailure(same []backendView) string {
-	last := slices.MaxFunc(same, func(a, b backendView) int { return a.b.LastAt.Compare(b.b.LastAt) })
-	if last.b.LastError == "" { // missing in a large status
-		return "."
-	}
-	return ". For the last one that failed, it " + last.b.LastError + "."
 }
 
 // seenBy says how one balancer sees the backend.
