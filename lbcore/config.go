@@ -143,8 +143,8 @@ type FrontendConfig struct {
 	// ResponseHeaders are set on every final response, and replace the backend's fields of the same name. At most
 	// 64. Fields that frame a message or belong to a connection are not allowed.
 	ResponseHeaders [][2]string
-	// Options is not used.
-	Options option.Frontend
+	// Deprecated: Options has no effect.
+	Options option.Frontend //lint:ignore SA1019 the field keeps its type
 }
 
 // Limits bound one request. The zero value means the defaults.
@@ -353,7 +353,8 @@ func visible(s string) bool {
 	return true
 }
 
-// PoolConfig is a named set of backends with one policy and one check.
+// PoolConfig describes a pool; [Pool.Set] gives it its backends. Only Name is required. For production, also set
+// RestartWait and RetryBudget, as the example does.
 type PoolConfig struct {
 	// Name identifies the pool across SetPools.
 	Name string
@@ -417,8 +418,8 @@ type PoolConfig struct {
 	// MaxIdle bounds the idle connections kept per loop and backend, 1 to
 	// 10,000. 0 means 1000.
 	MaxIdle int
-	// Options is not used.
-	Options option.Pool
+	// Deprecated: Options has no effect.
+	Options option.Pool //lint:ignore SA1019 the field keeps its type
 
 	hashHeader string // Hash.Header in lower case
 }

@@ -8,12 +8,12 @@ import (
 // Failback says what happens when a backend returns that comes before the one in use.
 type Failback string
 
-// With FailbackAll and FailbackNever one backend at a time has all connections: the present one. It is chosen in the
+// With FailbackAll and FailbackNever one backend at a time has all connections: the selected one. It is chosen in the
 // order of Pool.Set, backups last. Both imply PoolConfig.CloseOnDown.
 const (
 	FailbackNew   Failback = "new"   // it gets the new connections (the default)
-	FailbackAll   Failback = "all"   // it becomes the present one
-	FailbackNever Failback = "never" // the present one stays until it fails
+	FailbackAll   Failback = "all"   // it is selected at once
+	FailbackNever Failback = "never" // the selected backend stays until it fails
 )
 
 func (f Failback) single() bool { return f == FailbackAll || f == FailbackNever }
@@ -21,11 +21,11 @@ func (f Failback) single() bool { return f == FailbackAll || f == FailbackNever 
 // PeerView is what other proxies know of a pool with CloseOnDown.
 type PeerView struct {
 	// Up has the IDs of the backends that pass the checks of a balancer that could take over. If one of them is silent
-	// here, the fault may be this host's. So it keeps its connections, and stays the present one.
+	// here, the fault may be this host's. So it keeps its connections, and stays selected.
 	Up []string
-	// Present is the ID of the present backend. Without Follow it counts only for a pool that has none yet.
+	// Present is the ID of the selected backend: see Failback. Without Follow it counts only for a pool that has none yet.
 	Present string
-	Follow  bool // another proxy chooses the present backend
+	Follow  bool // another proxy selects the backend
 
 	// UpAt and PresentAt have the addresses or sockets of these backends, where they are known. They find a server that has
 	// another ID here.

@@ -15,6 +15,8 @@ import (
 // Policy picks one of the available backends; there is always at least one. Each loop has its own Policy, so
 // Pick needs no lock. It must not block or allocate. key is a hash of what the request should stick to; some
 // policies ignore it.
+//
+// Deprecated: No function or field takes a Policy, so a program cannot add its own. Name one in [PoolConfig].Policy.
 type Policy interface {
 	Pick(avail []*Backend, key uint64) *Backend
 }
@@ -23,6 +25,8 @@ type Policy interface {
 // often as its weight says, spread as evenly as possible. The state is kept with the backends, one word per
 // slot, so it survives changes of the set. More than 32 backends take turns at distances that follow from their
 // weights. So a pick costs no more than with a few backends.
+//
+// Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "roundrobin".
 type RoundRobin struct {
 	slot      int
 	scheduler *strideScheduler
@@ -53,6 +57,8 @@ func (r RoundRobin) Pick(avail []*Backend, _ uint64) *Backend {
 // count. If several are equal, they take turns as in RoundRobin. LeastConn reads every backend's count in every
 // slot, so it suits long requests. Of more than 32 backends, it compares only the eight whose turn is next:
 // among so many, one is nearly idle unless all are busy.
+//
+// Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "leastconn".
 type LeastConn struct {
 	slot      int
 	scheduler *strideScheduler
@@ -111,6 +117,8 @@ func (l LeastConn) leastOfSample(avail []*Backend) *Backend {
 
 // First picks the first backend that is below its maxconn, so that the last ones can be switched off when there is
 // little to do.
+//
+// Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "first".
 type First struct{}
 
 var _ Policy = First{}
@@ -366,6 +374,8 @@ func (t *strideScheduler) down(i int) {
 // Random draws two backends in proportion to their weights and takes the one with fewer
 // requests in flight for its weight (Mitzenmacher, "The Power of Two Choices in Randomized
 // Load Balancing", 2001). It costs the same with few backends and with many.
+//
+// Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "random".
 type Random struct{ table *weightTable }
 
 var _ Policy = Random{}
@@ -588,6 +598,8 @@ func newMaglev(list []*Backend) *maglev {
 // Hash picks the same backend for the same key as long as that backend is available, and spreads keys in
 // proportion to the weights. With a balance factor, a backend may reach its share of the requests in flight.
 // Then its keys go to another backend, always the same one first.
+//
+// Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "hash".
 type Hash struct {
 	table  *maglev // of the pool's view to which this policy belongs; nil: none
 	factor int     // HashConfig.BalanceFactor

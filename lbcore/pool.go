@@ -161,7 +161,7 @@ func (p *Pool) Set(backends []BackendConfig) error {
 
 // SetMaintenance names the backends that Set leaves out only for a time. They stay in the pool with their counters, but get
 // no requests and no checks. With CloseOnDown their connections finish all the same, unless another backend becomes the
-// present one. Call it before Set.
+// selected one: see Failback. Call it before Set.
 func (p *Pool) SetMaintenance(backends []BackendConfig) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

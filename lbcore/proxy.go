@@ -245,8 +245,7 @@ func (p *Proxy) notifyChange() {
 	}
 }
 
-// Snapshot returns all states and counters. It costs loops nothing but cache
-// misses.
+// Snapshot returns all states and counters. It does not hold up any request.
 func (p *Proxy) Snapshot() Snapshot { return p.snapshot((*Pool).snapshot) }
 
 // Summary is a Snapshot without PoolSnapshot.Backends. [Pool.Backends] yields these one by one.
@@ -270,8 +269,8 @@ func (p *Proxy) snapshot(of func(*Pool) PoolSnapshot) Snapshot {
 	return s
 }
 
-// Answered counts the requests that were served so far, over all current frontends. These are requests with an
-// response of 2xx, 3xx or 4xx, counted when its head was passed on. It costs loops nothing but cache misses.
+// Answered counts the requests that were served so far, over all current frontends. These are requests with a
+// response of 2xx, 3xx or 4xx, counted when its head was passed on. It does not hold up any request.
 func (p *Proxy) Answered() (n uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -350,8 +349,7 @@ func (p *Proxy) ProbeClients(addrs ...netip.Addr) { p.engine.probeClients(addrs)
 // the addresses leave this host, since the clients cannot be told afterwards.
 func (p *Proxy) CloseHTTP3(addrs ...netip.Addr) { p.engine.closeHTTP3Clients(addrs) }
 
-// Connections counts the client connections. It costs loops nothing but cache
-// misses.
+// Connections counts the client connections. It does not hold up any request.
 func (p *Proxy) Connections() ConnCounts { return p.engine.connections() }
 
 // UncheckedBackend names a backend whose first check is not done, as POOL/ID. It returns "" if there is none. It costs

@@ -41,7 +41,7 @@ func (p *Pool) find(s server) server {
 	return found
 }
 
-// Succeed makes p stand for old, which is about to be removed, as when a pool is renamed. The present server stays, and
+// Succeed makes p stand for old, which is about to be removed, as when a pool is renamed. The selected backend stays, and
 // CloseOnDown applies to the connections of old as if they were p's. Call it after Set, and before a frontend uses p.
 func (p *Pool) Succeed(old *Pool) {
 	old.mu.Lock()

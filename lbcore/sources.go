@@ -30,7 +30,7 @@ type SourceLimits struct {
 	// Prefix6 is how many leading bits of an IPv6 address make a source, 32 to 128; 0 means 64.
 	Prefix6 int
 	// Remembered is how many sources are remembered, for Rate and the rates of rules together: 1024 to 4194304,
-	// at 32 bytes each; 0 means 65536. Package limit says what happens if there are more.
+	// at 32 bytes each; 0 means 65536. If there are more, those that have asked least are forgotten.
 	Remembered int
 	// ConnectFrom are the networks from which connections may come, at most route.MaxNetworks; empty: all. Unlike in
 	// Allow, the address of the connection itself counts, whichever client a proxy names.

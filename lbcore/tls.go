@@ -24,7 +24,7 @@ import (
 // MaxCertificates bounds the certificates of one frontend.
 const MaxCertificates = 1000
 
-// ClientCerts reports whether clients must show a certificate.
+// ClientCerts says whether clients must show a certificate.
 type ClientCerts string
 
 // Whether clients are asked for a certificate, and may be without one. A bad one
@@ -64,7 +64,7 @@ type TLSConfig struct {
 	// ALPN are the protocols that a frontend of ModeTCP offers, the preferred first. A client that offers only others is
 	// refused. Empty: no protocol is agreed.
 	ALPN []string
-	// TicketSecrets are the secrets from which the keys of session tickets are made: see ticketKeys. The first
+	// TicketSecrets are the secrets from which the keys of session tickets are made. The first
 	// one seals tickets, and all open them. nil: sessions are not resumed.
 	TicketSecrets [][]byte
 }

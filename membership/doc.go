@@ -1,7 +1,55 @@
-// Package membership knows the members of the cluster: balancers and apps, their addresses, and since when they are
-// there. It wraps hashicorp/memberlist (SWIM with Lifeguard), which no other package imports.
+// Package membership finds the members of a cluster by gossip: balancers, and agents that announce apps. It wraps
+// hashicorp/memberlist (SWIM with Lifeguard). Package membershiptest simulates a network, for tests without sockets.
 //
-// # Promises
+// # Use
+//
+// Each member opens a [Cluster], says in its [Meta] what it is, and runs it. An agent announces an app like this:
+//
+//	apps := []membership.App{{Pool: "web", Addr: appAddr}}
+//	c, err := membership.Open(membership.Config{
+//		Name: "web1", Seeds: []string{"192.168.42.11"}, Keys: [][]byte{key},
+//		Meta: membership.Meta{Role: membership.RoleAgent, Apps: apps},
+//	})
+//	defer c.Close()
+//	go c.Run(ctx)
+//	…
+//	err = c.Leave(ctx) // otherwise the others take it for failed
+//
+// A balancer has [RoleBalancer], and reads the whole list again after each event:
+//
+//	for range c.Events() {
+//		for _, m := range c.Members() {
+//			for i, app := range m.Meta.Apps {
+//				if m.State.Present() && app.Addr.IsValid() {
+//					… // m.AppID(i) serves app.Pool at app.Addr
+//				}
+//			}
+//		}
+//	}
+//
+// Several members on one host each need their own Config.Bind.
+//
+// # Terms
+//
+//   - A member is one process in the cluster. It is a balancer, or an agent that announces the apps of its host.
+//   - A seed is the address of a member through which another one joins.
+//   - A member is present while it is alive or suspect. Afterwards it has failed, or has left in order.
+//   - A run is one life of a member's process. A member keeps its name from run to run.
+//   - A gossip key encrypts all messages. A balancer's signing key proves who has sent a command.
+//   - An advert is a heartbeat of package election. Members only publish where a balancer receives them, and relay them.
+//
+// # Methods by task
+//
+// Most programs need only the first two lines of these methods of [Cluster].
+//
+//   - Take part: [Cluster.Run], [Cluster.SetMeta], [Cluster.Leave], [Cluster.Close].
+//   - Observe: [Cluster.Events], [Cluster.Members], [Cluster.Self], [Cluster.SeedsTried], [Cluster.Stats].
+//   - Find and lose members: [Cluster.Join], [Cluster.SetSeeds], [Cluster.Verify], [Cluster.Forget].
+//   - Send messages: [Cluster.Send] with [Cluster.Messages], [Cluster.Broadcast] with [Cluster.UserEvents],
+//     [Cluster.Ask], [Cluster.Relay].
+//   - Replace the gossip key: [Cluster.AddKey], [Cluster.UseKey], [Cluster.RemoveKey], [Cluster.ListKeys].
+//
+// # Guarantees
 //
 //   - Members can start in any order, and a partition heals by itself: [Cluster.Run] always goes on trying the seeds and
 //     the members that it has known. (memberlist alone never rejoins after a partition.) Config.Snapshot keeps them for
@@ -26,15 +74,6 @@
 //   - A member can ask another one and gets the answer by TCP: [Cluster.Ask].
 //   - No message from a hostile or newer member crashes this one. Messages that cannot be decoded are counted and ignored.
 //
-// # Use
-//
-//	c, err := membership.Open(membership.Config{Name: "lb1", Seeds: []string{"192.168.42.12"}, Meta: meta})
-//	if err != nil { … }
-//	defer c.Close()
-//	go c.Run(ctx)                        // rejoins, delivers Events and Messages until ctx ends
-//	for ev := range c.Events() { … }     // or look at c.Members() whenever one arrives
-//	c.Leave(ctx)                         // say goodbye, then Close
-//
 // # Goroutines
 //
 // Open binds the sockets and starts memberlist, whose goroutines end with Close. All goroutines of this package belong
@@ -56,11 +95,9 @@
 //   - Decoding is bounded and fuzzed. Names, addresses and texts are checked before other code sees them.
 //   - New members are admitted at a limited rate: 2048 at once, then 200 per second, and 256 live ones at one address. So a
 //     flood of invented members displaces no known one, but real new members may have to wait.
-//
-// # Names on the wire
-//
+package membership
+
 // memberlist identifies a node only by its name, and refuses a known name at a new address until the old node was found
 // dead. So each run of a member has its own name on the wire, "s1#<start in ms, base 36>-<random>", and this package
 // combines the runs of one name into one [Member]. A restart is seen at once, is never confused with old gossip about the
 // run before, and needs no reclaim time.
-package membership

@@ -1,28 +1,54 @@
-// Package vip holds virtual addresses (VIPs) on one network interface.
+// Package vip holds virtual IP addresses (VIPs) on one Ethernet interface of a Linux host, and tells the other hosts so
+// by ARP and NDP. It does not decide which node should hold them; package election does. It needs CAP_NET_ADMIN and
+// CAP_NET_RAW. Package viptest simulates a network, for tests without these rights.
 //
-// A [Claimer] holds one group of VIPs, which move together. Claim adds them to the interface and
-// announces them to the neighbours; Release removes them. In between, Run answers ARP and NDP for
-// them, extends their lease, repeats the announcements, restores them if something else deletes
-// them, and reports other hosts that claim them. The package does not decide which node should be
-// active.
+// # Use
 //
-//	ifi, err := vip.Find(addr, "")             // the interface of the VIP's subnet
-//	link, err := vip.OpenLink(ifi)             // netlink
-//	wire, err := vip.OpenWire(ifi)             // ARP and NDP
+// A [Claimer] holds one group of VIPs, which move together. Claim adds them to the interface and announces them, and
+// Release removes them. Run must run all the time: it answers for the VIPs, and restores them if something deletes them.
+//
+//	ifi, err := vip.Find(addr, "")                // the interface of the VIP's subnet
+//	link, err := vip.OpenLink(ifi)                // netlink
+//	wire, err := vip.OpenWire(ifi)                // ARP and NDP
 //	muter, err := vip.OpenMuter(ifi, "web", addr) // nftables
-//	gate := vip.NewGate(limit, advertInterval)
-//	c, err := vip.NewClaimer(vip.Config{
-//		Addrs: []netip.Addr{addr}, Muter: muter, Gate: gate.Allow,
-//	}, link, wire, log)
-//	go c.Run(ctx)                              // keeps what is claimed, until ctx ends
-//	gate.Stamp()                               // again and again, from the loop that decides
-//	err = c.Claim(ctx)                         // returns once the first announcement is out
-//	for ev := range c.Events() { … }           // Conflict, Lost, Expired, LinkDown, LinkUp
-//	err = c.Release(ctx)                       // an orderly end: this, then end ctx and wait
-//	err = c.Unmute(ctx)                        // for Run, and let the kernel speak again
-//	err = errors.Join(muter.Close(), wire.Close(), link.Close())
+//	c, err := vip.NewClaimer(vip.Config{Addrs: []netip.Addr{addr}, Muter: muter}, link, wire, log)
+//	go c.Run(ctx)
 //
-// # Promises
+//	owner, err := c.Probe(ctx) // does another host have it?
+//	err = c.Claim(ctx)         // returns once the first announcement is out
+//	err = c.Release(ctx)
+//
+// To stop in order, call Release, end the context and wait for Run. Then call Unmute, and close muter, wire and link.
+//
+// The Muter is optional, but without it a killed process keeps its VIPs for two more seconds. A program that runs an
+// election should also use a [Gate], so that it stays silent after a pause until it knows whether a peer has taken over.
+//
+// # Terms
+//
+//   - The segment is the layer 2 network of the interface. A neighbour ("Station" in the API) is another host on it, and a
+//     peer is a neighbour that may hold the same VIPs.
+//   - To claim a VIP is to add it to this host, and to release it is to remove it. To announce it is to send gratuitous
+//     ARP or a neighbour advertisement.
+//   - The lease is the lifetime with which the kernel has an address. Run renews it.
+//   - The kernel is mute if it neither answers ARP or NDP for a VIP, nor uses it as a sender. Then the Claimer answers.
+//     [Claimer.Mute] silences the Claimer, too.
+//   - The keeper is the process that uses the Claimer, as in [ModeKeeper].
+//
+// # Methods by task
+//
+// Most programs need only the first line of these methods of [Claimer].
+//
+//   - Hold the VIPs: [Claimer.Run], [Claimer.Probe], [Claimer.Claim], [Claimer.Release], [Claimer.Unmute].
+//   - Observe: [Claimer.Events], [Claimer.Status], [Claimer.Summary], [Claimer.Beat], [Claimer.BeatAfter].
+//   - Keep the VIPs for open connections while another node answers: [Claimer.Mute], [Claimer.Drain], [Claimer.Resume].
+//   - Know the peers and routers: [Claimer.Resolve], [Claimer.SetPeers], [Claimer.SetGateways],
+//     [Claimer.ExpectTakeover], [Claimer.Announce].
+//   - Test this node's own connection: [Claimer.Solicit], [Claimer.Ping], [Claimer.Heard], [Claimer.HeardOther],
+//     [Claimer.SpokeTo], [Claimer.Stations].
+//
+// [ReleaseAll] cleans up a host on which the program no longer runs.
+//
+// # Guarantees
 //
 //   - A dead owner loses the VIPs at once. With a [Muter] the kernel never answers for them, and
 //     never uses them as a sender; only the Claimer does. So a process that was killed, hangs or
@@ -67,7 +93,31 @@
 // the addresses are on the interface while they are held. They stay routed to a dead owner until
 // the next one claims them.
 //
-// # How it works
+// # Limits
+//
+//   - If a process is paused in the microseconds between the gate and the write, it sends that one
+//     frame when it wakes up.
+//   - In ModeLease, the monotonic clock stands still while the machine is suspended, so the lease
+//     still looks valid when it wakes up.
+//   - A host that neither this node nor its kernel knows cannot be asked with a VIP as sender.
+//   - If a network card filters multicast, a backup does not see IPv6 requests for the VIP.
+//   - If something removes a table without an owner, the kernel answers for some milliseconds;
+//     Status says so. Only tables with an owner keep two processes on one node apart.
+//   - Only Ethernet is supported.
+//
+// # Goroutines, locks and namespaces
+//
+// Constructors start no goroutine. [Claimer.Run] starts those that read frames, watch netlink and
+// the muter, and answer requests; it returns when all have ended. Run and its callers take turns
+// in using link and muter and in announcing. Answers do not wait for them, and neither does
+// [Claimer.Status].
+//
+// [OpenLink], [OpenWire] and [OpenMuter] open all sockets, in the network namespace of the
+// calling thread. Afterwards any goroutine may use them. [Find] and [ReleaseAll] also look at
+// that thread's namespace.
+package vip
+
+// The rest of this file is for those who change the package.
 //
 // The Muter's nftables tables (arp and ip6, named tandem_GROUP; their rules are explained at
 // arpRules and ndpRules) drop the kernel's answers for a VIP. If the kernel asks with a VIP as
@@ -86,7 +136,7 @@
 // The Claimer announces (RFC 5227, 2.3, as a request; RFC 4861, 7.2.6, with the override flag),
 // probes (RFC 5227, 2.1.1; RFC 4862, 5.4.2), listens, and defends an address at most once in ten
 // seconds (RFC 5227, 2.4 (c)). Some hosts and routers ignore announcements. So after a Claim it
-// also asks each station that it knows for its hardware address, with the VIP as the sender: a
+// also asks each host that it knows for its hardware address, with the VIP as the sender: a
 // host that answers learns the sender. Every frame that speaks for a VIP must pass Config.Gate
 // immediately before it is sent. A [Budget] limits all frames but the answers.
 //
@@ -95,44 +145,5 @@
 // changes do no harm. [Link] has no Renew, since the kernel has one request for both: it adds an
 // address that is missing, and extends one that is there.
 //
-// # What the keeper does with it
-//
-//   - It stamps the Gate in each round of its loop, after it has read all pending adverts. So
-//     after a pause it reads adverts before it answers requests. Shut and Open close and open the
-//     gate explicitly. Announce, Claim and Resume return [ErrGateShut] while it is closed.
-//   - It calls Beat once per round, to see when the answering goroutine was last alive: an active
-//     balancer must also serve.
-//   - A node that drains, or is cut off, calls Mute, and later Resume or Release. [ErrLeaseOnly]
-//     means that only Release makes this node silent. With Config.Adopt, an adopted group starts
-//     muted.
-//   - Resolve finds the hardware addresses of the peers for SetPeers. Solicit and HeardOther prove
-//     that this node receives something. Stations counts the other hosts on the segment, and
-//     SpokeTo says which of them can be reached.
-//   - [ReleaseAll] cleans up a host on which Tandem no longer runs.
-//
 // Times are from the monotonic clock, which the kernel also uses for leases. The Gate uses
 // CLOCK_BOOTTIME, which also counts while the machine is suspended.
-//
-// # Limits
-//
-//   - If a process is paused in the microseconds between the gate and the write, it sends that one
-//     frame when it wakes up.
-//   - In ModeLease, the monotonic clock stands still while the machine is suspended, so the lease
-//     still looks valid when it wakes up.
-//   - A station that neither this node nor its kernel knows cannot be asked with a VIP as sender.
-//   - If a network card filters multicast, a backup does not see IPv6 requests for the VIP.
-//   - If something removes a table without an owner, the kernel answers for some milliseconds;
-//     Status says so. Only tables with an owner keep two processes on one node apart.
-//   - Only Ethernet is supported.
-//
-// # Goroutines, locks and namespaces
-//
-// Constructors start no goroutine. [Claimer.Run] starts those that read frames, watch netlink and
-// the muter, and answer requests; it returns when all have ended. Run and its callers take turns
-// in using link and muter and in announcing. Answers do not wait for them, and neither does
-// [Claimer.Status].
-//
-// [OpenLink], [OpenWire] and [OpenMuter] open all sockets, in the network namespace of the
-// calling thread. Afterwards any goroutine may use them. [Find] and [ReleaseAll] also look at
-// that thread's namespace.
-package vip

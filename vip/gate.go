@@ -8,7 +8,7 @@ import (
 // Gate decides, immediately before each frame is sent, whether this node may still speak for its
 // addresses. Use its Allow as [Config.Gate].
 //
-// It is closed until the first Stamp. The keeper calls Stamp in each round of its loop, after it
+// It is closed until the first Stamp. Call Stamp in each round of the election's loop, after that
 // has read all adverts from other nodes. So after a pause of the process or the machine, this node
 // answers and announces nothing until its loop knows what happened meanwhile.
 //
@@ -41,10 +41,9 @@ const (
 	refusals
 )
 
-// NewGate returns a closed Gate. limit is how old the stamp may be (rule E3: half the active-down
-// interval, but more than a goroutine waits on a busy machine). maxAge is how old a frame may be
-// that is to be answered, counted from its arrival in the kernel (rule E14: one advert interval).
-// Each is at least a millisecond.
+// NewGate returns a closed Gate. limit is how old the stamp may be. Choose half the time after which a peer takes over,
+// but more than a goroutine waits on a busy machine. maxAge is how old a frame may be that is to be answered, counted
+// from its arrival in the kernel; one advert interval suits. Each is at least a millisecond.
 func NewGate(limit, maxAge time.Duration) *Gate {
 	return &Gate{limit: max(limit, time.Millisecond), maxAge: max(maxAge, time.Millisecond), clock: bootClock}
 }

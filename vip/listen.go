@@ -120,7 +120,7 @@ func (c *Claimer) answersFor(addr netip.Addr, now time.Time) bool {
 
 // Beat asks the answering goroutine to show that it is alive, and returns when it last did; zero
 // before the first time. It never waits. A caller that uses it at regular intervals notices one
-// interval later that requests are not answered (rule E3).
+// interval later that requests are not answered.
 func (c *Claimer) Beat() time.Time {
 	select {
 	case c.ping <- struct{}{}:
@@ -142,24 +142,24 @@ func (c *Claimer) BeatAfter(d time.Duration) time.Time {
 	return c.Beat()
 }
 
-// Stations counts the other stations that were heard. Only ARP and NDP frames count.
+// Stations counts the other hosts that were heard. Only ARP and NDP frames count.
 func (c *Claimer) Stations() Stations { return c.stations.count(time.Now()) }
 
-// SpokeTo appends to list the stations that have sent a frame to this node alone since then, by the
-// kernel's clock, such as an answer to Solicit. So these stations and this node hear each other.
+// SpokeTo appends to list the hosts that have sent a frame to this node alone since then, by the
+// kernel's clock, such as an answer to Solicit. So these hosts and this node hear each other.
 func (c *Claimer) SpokeTo(list []Station, since time.Time) []Station {
 	return c.stations.direct(list, since)
 }
 
-// Heard appends to list the stations that have sent any frame since then, by the kernel's clock,
-// the latest first. A station appears once for each of its addresses, with at most one of IPv4 and
+// Heard appends to list the hosts that have sent any frame since then, by the kernel's clock,
+// the latest first. A host appears once for each of its addresses, with at most one of IPv4 and
 // one of IPv6, or once without an address if none is known.
 func (c *Claimer) Heard(list []Station, since time.Time) []Station {
 	return c.stations.heard(list, since)
 }
 
-// HeardOther reports whether a station other than that one has sent a frame since then, by the
-// kernel's clock. With a nil address every station counts. It proves that this node receives.
+// HeardOther reports whether a host other than that one has sent a frame since then, by the
+// kernel's clock. With a nil address every host counts. It proves that this node receives.
 func (c *Claimer) HeardOther(than net.HardwareAddr, since time.Time) bool {
 	return c.stations.heardOther(than, since)
 }
@@ -205,7 +205,7 @@ const stationTTL = time.Minute
 // first.
 const maxStations = 256
 
-// Stations is what was heard of other stations on the segment.
+// Stations is what was heard of other hosts on the segment.
 type Stations struct {
 	Count  int       // distinct hardware addresses heard within the last 60 s, at most 256
 	Newest time.Time // when the kernel received the newest frame of any of them; zero: none
@@ -226,7 +226,7 @@ type stationRecord struct {
 	four, six netip.Addr // the last addresses that it named as its own in any frame
 }
 
-// Station is another station on the segment.
+// Station is another host on the segment.
 type Station struct {
 	MAC  [6]byte
 	Addr netip.Addr // what it last said it has; invalid: it said nothing

@@ -107,7 +107,7 @@ type EventKind int
 
 // The events of a Claimer.
 const (
-	// Conflict: another station claims Addr, which we hold; By is its hardware address.
+	// Conflict: another host claims Addr, which we hold; By is its hardware address.
 	Conflict EventKind = iota + 1
 	// Lost: something deleted Addr while we held it. It is back and announced again.
 	Lost

@@ -108,7 +108,7 @@ type Wire interface {
 	// one Run for each Wire.
 	Run(ctx context.Context) error
 	// Probe asks the segment which host has addr, without claiming it. It returns the hardware
-	// address of the first other station that answers, or nil if none does within ProbeTime. Run
+	// address of the first other host that answers, or nil if none does within ProbeTime. Run
 	// must run to read the answers: Probe waits for it, and returns [ErrClosed] if it has ended.
 	Probe(ctx context.Context, addr netip.Addr) (owner net.HardwareAddr, err error)
 	// Announce sends one announcement that addr is at this interface.
@@ -119,7 +119,7 @@ type Wire interface {
 	// Ask asks the host that has addr for its hardware address, with this node's own address as the
 	// sender. It does not wait; the answer arrives by Heard.
 	Ask(ctx context.Context, addr netip.Addr) error
-	// Heard delivers frames of other stations while Run runs. If HeardQueue frames wait, more are
+	// Heard delivers frames of other hosts while Run runs. If HeardQueue frames wait, more are
 	// dropped, and counted in Missed of the next one.
 	Heard() <-chan Frame
 	// Close closes the sockets.
@@ -143,7 +143,7 @@ const (
 	Advertisement           // NDP, RFC 4861, 4.4
 )
 
-// Frame is the content of an ARP or NDP frame from another station.
+// Frame is the content of an ARP or NDP frame from another host.
 type Frame struct {
 	At     time.Time // when the kernel received it
 	Kind   FrameKind
@@ -152,7 +152,7 @@ type Frame struct {
 	MAC    net.HardwareAddr // the hardware address claimed for Owner
 	Target netip.Addr       // the address asked for, in requests and solicitations
 	Direct bool             // it was for this interface alone
-	Other  bool             // it was not for this interface: for another station alone, or another VLAN
+	Other  bool             // it was not for this interface: for another host alone, or another VLAN
 	Missed uint64           // frames dropped just before this one
 }
 

@@ -8,10 +8,14 @@ package option
 
 import "time"
 
-// Pool is empty, and remains for programs that name it. The values of a pool are fields of lbcore.PoolConfig.
+// Pool is empty.
+//
+// Deprecated: The values of a pool are fields of lbcore.PoolConfig.
 type Pool struct{}
 
-// Frontend is empty, and remains for programs that name it. The values of a frontend are fields of lbcore.FrontendConfig.
+// Frontend is empty.
+//
+// Deprecated: The values of a frontend are fields of lbcore.FrontendConfig.
 type Frontend struct{}
 
 // PoolTimeouts bound the phases of a backend connection. Zero means the default.
