@@ -1,6 +1,7 @@
 package nft
 
 import (
+	"iter"
 	"os"
 	"testing"
 	"testing/synctest"
@@ -37,6 +38,20 @@ func (k *busyKernel) Receive() ([]netlink.Message, error) {
 	acks := k.acks
 	k.acks = nil
 	return acks, nil
+}
+
+func (k *busyKernel) ReceiveIter() iter.Seq2[netlink.Message, error] {
+	return func(yield func(netlink.Message, error) bool) {
+		msgs, err := k.Receive()
+		if err != nil {
+			yield(netlink.Message{}, err)
+		}
+		for _, m := range msgs {
+			if !yield(m, nil) {
+				return
+			}
+		}
+	}
 }
 
 func (k *busyKernel) SetReadDeadline(t time.Time) error { k.deadline = t; return nil }
