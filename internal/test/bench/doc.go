@@ -127,6 +127,10 @@
 // all their requests together, and the median of the percentiles of single seconds, which a noisy machine disturbs
 // least. Only one proxy runs at a time, or Tandem's keeper would delay the others as well.
 //
+// There, Tandem runs as a pair, and so does HAProxy with keepalived. The backup shares the generator's processor. With
+// --cpus 2, so do all processes of the active balancer but its proxy. As the generator leaves out the requests that they
+// delay, the proxy is measured as on a machine with a second, idle core.
+//
 // # Transfers
 //
 // transfers crosses the kinds of body (--part) with speed, distance and memory (--scenario); transfers_rows_linux.go

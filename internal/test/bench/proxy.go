@@ -32,7 +32,7 @@ const (
 )
 
 // proxyRemedy names the Debian packages of the peers.
-const proxyRemedy = "apt-get install haproxy nginx-light nghttp2-client caddy chromium"
+const proxyRemedy = "apt-get install haproxy keepalived nginx-light nghttp2-client caddy chromium"
 
 // A scenario is one kind of load on a proxy.
 type scenario struct {

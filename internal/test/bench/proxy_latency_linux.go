@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// latencyWarm lets a proxy finish its start before requests count. Tandem collects the garbage of its start within that time.
-	latencyWarm = 2500 * time.Millisecond
+	// latencyWarm lets a pair form before requests count. Tandem also collects the garbage of its start within that time.
+	latencyWarm = 7 * time.Second
 	// maxStep is the longest that one step of a latencyGenerator takes, unless it loses its processor.
 	maxStep = 100 * time.Microsecond
 )

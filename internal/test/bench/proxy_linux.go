@@ -47,6 +47,10 @@ func proxyMissing(o options) error {
 	if slices.ContainsFunc(scenariosNamed(o.scenarios), func(s scenario) bool { return s.mode == loadPage }) {
 		paths = append(paths, chromiumPath)
 	}
+	isLatency := func(s scenario) bool { return s.mode == loadLatency }
+	if slices.Contains(o.peers, "haproxy") && slices.ContainsFunc(scenariosNamed(o.scenarios), isLatency) {
+		paths = append(paths, keepalivedPath)
+	}
 	for _, path := range paths {
 		if _, err := os.Stat(path); err != nil {
 			missing = append(missing, path)
@@ -262,7 +266,14 @@ func proxyTrial(ctx context.Context, p proxyUnderTest, s scenario, d time.Durati
 	if err != nil {
 		return t, fmt.Errorf("%w: %s", err, output)
 	}
-	proxy, err := h.Start(lab.Command{Args: append([]string{pinArg, cpus[0]}, argv...), Stdout: output, Stderr: output})
+	var proxy *lab.Process
+	if p.pairs(s) {
+		pair := proxyPair{active: h, dir: dir, argv: argv, tandem: argv[0] != haproxyPath, output: output}
+		proxy, err = pair.start(ctx, l, cpus)
+		defer func() { err = errors.Join(err, pair.checkActive()) }()
+	} else {
+		proxy, err = h.Start(lab.Command{Args: append([]string{pinArg, cpus[0]}, argv...), Stdout: output, Stderr: output})
+	}
 	if err == nil && load == nil {
 		load, err = start(loadArg, s.name, strconv.Itoa(proxy.HostPid()), d.String())
 	}
@@ -328,18 +339,26 @@ func loadFor(name, pid, d string) error {
 // children.
 func pin(cpus string, argv []string) error {
 	runtime.LockOSThread()
-	var set unix.CPUSet
-	for cpu := range strings.SplitSeq(cpus, ",") {
-		n, err := strconv.Atoi(cpu)
-		if err != nil {
-			return err
-		}
-		set.Set(n)
+	set, err := cpuSet(cpus)
+	if err != nil {
+		return err
 	}
 	if err := unix.SchedSetaffinity(0, &set); err != nil {
 		return fmt.Errorf("pin to processor %s: %w", cpus, err)
 	}
 	return unix.Exec(argv[0], argv, os.Environ())
+}
+
+// cpuSet parses a list of processors, such as "0,1".
+func cpuSet(cpus string) (set unix.CPUSet, err error) {
+	for cpu := range strings.SplitSeq(cpus, ",") {
+		n, err := strconv.Atoi(cpu)
+		if err != nil {
+			return set, err
+		}
+		set.Set(n)
+	}
+	return set, nil
 }
 
 // twoCPUs returns the proxy's processor, and the one of generator and backend.
