@@ -4,6 +4,9 @@ go 1.26.0
 
 toolchain go1.26.8
 
+// Older servers have certificates with negative serial numbers, which OpenSSL accepts.
+godebug x509negativeserial=1
+
 require (
 	github.com/andybalholm/brotli v1.3.0
 	github.com/chromedp/cdproto v0.159.0

@@ -285,6 +285,10 @@ func (c *certificates) lookup(name string) []*tls.Certificate {
 }
 
 // BackendTLS is for TLS with the backends of a pool.
+//
+// Package x509 refuses a certificate with a negative serial number, even if Unverified is set. A program that must
+// reach such a backend needs the line "//go:debug x509negativeserial=1" in its main package, or
+// "godebug x509negativeserial=1" in its own go.mod. That applies to all certificates that the program reads.
 type BackendTLS struct {
 	// RootCAs sign the certificates of backends; nil means those of the system.
 	RootCAs *x509.CertPool

@@ -1,3 +1,6 @@
+// "go install" with a version ignores the godebug line of go.mod, so it is repeated here.
+//go:debug x509negativeserial=1
+
 // Command tandem is a high-availability load balancer in one binary: the balancer, the agent beside the apps, and the
 // operator's command line.
 //

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"crypto/tls"
 	"encoding/pem"
 	"errors"
 	"io"
@@ -16,6 +17,8 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/test/certtest"
 )
 
 // An app that refuses connections is usually just starting. One that is silent is already busy enough.
@@ -118,6 +121,21 @@ func TestAnAppThatSpeaksTLSIsAskedByTLS(t *testing.T) {
 				t.Errorf("found %v, want %q", err, tc.want)
 			}
 		})
+	}
+}
+
+func TestAnAppsCertificateMayHaveANegativeSerialNumber(t *testing.T) {
+	ca := certtest.Issue(nil, "CA", certtest.CA, certtest.Serial(-1))
+	cert := certtest.Issue(ca, "app.example", certtest.Serial(-2))
+	s := httptest.NewUnstartedServer(nil)
+	s.TLS = &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{cert.Raw}, PrivateKey: cert.Key}}}
+	s.StartTLS()
+	t.Cleanup(s.Close)
+	trust := &settings.PoolTLS{CAs: []byte(certtest.PEM(ca)), ServerName: "app.example", Verify: true}
+	at := netip.MustParseAddrPort(s.Listener.Addr().String())
+	p := newProbe(settings.Check{TLS: trust, Timeout: time.Minute}, at.Addr(), at.Port())
+	if err := p.run(t.Context()); err != nil {
+		t.Error(err)
 	}
 }
 

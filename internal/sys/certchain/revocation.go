@@ -150,9 +150,18 @@ func Revocations(text []byte) (check func(chain []*x509.Certificate) error, _ er
 	return func(chain []*x509.Certificate) error {
 		for _, c := range slices.Concat(Chain(chain), above[string(chain[len(chain)-1].Raw)]) {
 			if slices.ContainsFunc(lists, func(l *CRL) bool { return l.revokes(c, authorities) }) {
-				return fmt.Errorf("the certificate of %s, serial %02X, is revoked", Name(c.Subject), c.SerialNumber.Bytes())
+				return fmt.Errorf("the certificate of %s, serial %s, is revoked", Name(c.Subject), serialOf(c))
 			}
 		}
 		return nil
 	}, nil
+}
+
+// serialOf writes a serial number as OpenSSL does: in whole bytes, and with its sign.
+func serialOf(c *x509.Certificate) string {
+	digits := fmt.Sprintf("%02X", c.SerialNumber.Bytes())
+	if c.SerialNumber.Sign() < 0 {
+		return "-" + digits
+	}
+	return digits
 }

@@ -67,6 +67,26 @@ func TestASerialIsWrittenAsOpenSSLDoes(t *testing.T) {
 	}
 }
 
+func TestANegativeSerialIsRevokedApartFromThePositiveOne(t *testing.T) {
+	root := ct.Issue(nil, "Root", ct.CA)
+	ann, bob := ct.Issue(root, "ann", ct.Serial(-0x8c6)), ct.Issue(root, "bob", ct.Serial(0x8c6))
+	for _, c := range []struct {
+		revoked, other *ct.Cert
+		want           string
+	}{{ann, bob, "serial -08C6, is revoked"}, {bob, ann, "serial 08C6, is revoked"}} {
+		check, err := Revocations([]byte(ct.PEM(root) + root.Revoke(ct.Day, c.revoked)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := check(Chain{c.revoked.Certificate, root.Certificate}); !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("got %v, want %q", err, c.want)
+		}
+		if err := check(Chain{c.other.Certificate, root.Certificate}); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 func TestAListWithAnotherIssuerCountsWhereItCanMeanNobodyElse(t *testing.T) {
 	root := ct.Issue(nil, "Our Root", ct.CA)
 	respelled := ct.Issue(nil, "our  root", ct.CA, func(c *ct.Cert) { c.Key = root.Key })

@@ -54,6 +54,16 @@ func TestGoInstallAcceptsTheModule(t *testing.T) {
 	}
 }
 
+// "go install" with a version takes the settings of the main package, and the tests take those of go.mod.
+func TestTheProgramRepeatsEachGodebugLine(t *testing.T) {
+	for line := range strings.Lines(read(t, "go.mod")) {
+		setting, is := strings.CutPrefix(line, "godebug ")
+		if is && !strings.Contains(read(t, "cmd/tandem/main.go"), "\n//go:debug "+setting) {
+			t.Errorf("cmd/tandem/main.go lacks //go:debug %s", setting)
+		}
+	}
+}
+
 // What the top folder holds: the program, and what Go and GitHub look for there.
 var (
 	program = []string{"cmd", "vip", "election", "lbcore", "membership", "deploy", "docs", "Vagrantfile", "go.mod", "README.md"}

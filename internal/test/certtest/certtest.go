@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/asn1"
 	"encoding/pem"
 	"math/big"
 	"time"
@@ -38,6 +39,9 @@ func Valid(from, to time.Duration) Option {
 // Hosts sets the names.
 func Hosts(names ...string) Option { return func(c *Cert) { c.DNSNames = names } }
 
+// Serial sets the serial number, which may be negative.
+func Serial(n int64) Option { return func(c *Cert) { c.SerialNumber = big.NewInt(n) } }
+
 // Issue returns a certificate for a name, which lasts 90 days. Without an issuer it is self-signed.
 func Issue(issuer *Cert, name string, options ...Option) *Cert {
 	c := &Cert{&x509.Certificate{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}}, must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))}
@@ -48,8 +52,31 @@ func Issue(issuer *Cert, name string, options ...Option) *Cert {
 	if issuer == nil {
 		issuer = c
 	}
-	c.Certificate = must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, c.Certificate, issuer.Certificate, c.Key.Public(), issuer.Key))))
+	serial := c.SerialNumber
+	negative := serial != nil && serial.Sign() < 0
+	if negative { // package x509 does not write these
+		c.SerialNumber = nil
+	}
+	der := must(x509.CreateCertificate(rand.Reader, c.Certificate, issuer.Certificate, c.Key.Public(), issuer.Key))
+	if negative {
+		der = withSerial(der, serial, issuer.Key)
+	}
+	c.Certificate = must(x509.ParseCertificate(der))
 	return c
+}
+
+// withSerial replaces the serial number of a certificate, and signs it again with SHA-256.
+func withSerial(der []byte, serial *big.Int, key crypto.Signer) []byte {
+	var c struct {
+		Fields    []asn1.RawValue // the version, the serial number, and so on
+		Algorithm asn1.RawValue
+		Signature asn1.BitString
+	}
+	must(asn1.Unmarshal(der, &c))
+	c.Fields[1] = asn1.RawValue{FullBytes: must(asn1.Marshal(serial))}
+	signature := must(crypto.SignMessage(key, rand.Reader, must(asn1.Marshal(c.Fields)), crypto.SHA256))
+	c.Signature = asn1.BitString{Bytes: signature, BitLength: 8 * len(signature)}
+	return must(asn1.Marshal(c))
 }
 
 // PEM returns certificates without their keys.
