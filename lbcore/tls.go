@@ -299,6 +299,9 @@ type BackendTLS struct {
 	Certificates []tls.Certificate
 	// MinVersion is tls.VersionTLS12 (the default) or tls.VersionTLS13.
 	MinVersion uint16
+	// CipherSuites are the offered ones of TLS 1.2, by ID, out of tls.CipherSuites and tls.InsecureCipherSuites. nil
+	// means the defaults of crypto/tls, which all have forward secrecy. The suites of TLS 1.3 cannot be chosen.
+	CipherSuites []uint16
 	// Unverified accepts every certificate. An attacker who can answer in a backend's place can then read and
 	// change everything.
 	Unverified bool
@@ -313,6 +316,12 @@ func (c *BackendTLS) check(bad func(string, ...any)) {
 	if v := c.MinVersion; v != 0 && v != tls.VersionTLS12 && v != tls.VersionTLS13 {
 		bad("minimum version %s for backends: want TLS 1.2 or TLS 1.3", tls.VersionName(v))
 	}
+	for _, id := range c.CipherSuites {
+		weak := slices.ContainsFunc(tls.InsecureCipherSuites(), func(s *tls.CipherSuite) bool { return s.ID == id })
+		if !weak && !safeSuite(id) {
+			bad("cipher suite %s for backends is not a known one of TLS 1.2", tls.CipherSuiteName(id))
+		}
+	}
 }
 
 // tlsClient has what handshakes with the backends of a pool need.
@@ -323,7 +332,7 @@ func newTLSClient(c *BackendTLS, protocol string) *tlsClient {
 		return nil
 	}
 	cfg := &tls.Config{
-		RootCAs: c.RootCAs, ServerName: c.ServerName, Certificates: c.Certificates,
+		RootCAs: c.RootCAs, ServerName: c.ServerName, Certificates: c.Certificates, CipherSuites: c.CipherSuites,
 		MinVersion: max(c.MinVersion, tls.VersionTLS12), InsecureSkipVerify: c.Unverified,
 		NextProtos: []string{protocol}, ClientSessionCache: tls.NewLRUClientSessionCache(keptSessions),
 	}

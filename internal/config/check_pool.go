@@ -1,6 +1,7 @@
 package config
 
 import (
+	"crypto/tls"
 	"fmt"
 	"net/netip"
 	"net/url"
@@ -70,6 +71,7 @@ func (c *checker) poolTLS(name string, raw *rawPoolTLS) *settings.PoolTLS {
 		return nil
 	}
 	t := &settings.PoolTLS{CAs: c.caCerts(raw.CAFile), ServerName: raw.ServerName.V, MinVersion: tlsVersions[raw.MinVersion.V], Verify: raw.Verify.V}
+	t.CipherSuites = c.suites(raw.Ciphers, raw.MinVersion, slices.Concat(tls.CipherSuites(), tls.InsecureCipherSuites()))
 	if raw.ServerName.Set && !raw.ServerName.Bad && !isHost(t.ServerName) {
 		c.add(raw.ServerName.At, fmt.Sprintf("%q is not a host name", t.ServerName), "write the name that is in the certificates of the backends")
 	}

@@ -29,7 +29,7 @@ func (c *checker) tls(raw *rawFrontendTLS, labelled bool) *settings.TLS {
 		return nil
 	}
 	t := new(raw.TLS)
-	t.MinVersion, t.CipherSuites = tlsVersions[raw.MinVersion.V], c.suites(raw)
+	t.MinVersion, t.CipherSuites = tlsVersions[raw.MinVersion.V], c.suites(raw.Ciphers, raw.MinVersion, tls.CipherSuites())
 	if t.SessionTickets {
 		t.TicketSecrets = secretsFor("tandem session tickets", c.cfg.Cluster.BalancerKeys)
 	}
@@ -60,14 +60,14 @@ func (c *checker) tls(raw *rawFrontendTLS, labelled bool) *settings.TLS {
 
 var tlsVersions = map[string]uint16{"1.2": tls.VersionTLS12, "1.3": tls.VersionTLS13}
 
-// suites looks cipher suites up by their names.
-func (r *report) suites(raw *rawFrontendTLS) (ids []uint16) {
-	if raw.Ciphers.Set && raw.MinVersion.V == "1.3" {
-		r.add(raw.Ciphers.At, "ciphers are chosen for TLS 1.2 only, which min_version rules out", "leave one of the two out")
+// suites looks cipher suites up by their names, among the allowed ones.
+func (r *report) suites(ciphers list, minVersion text, allowed []*tls.CipherSuite) (ids []uint16) {
+	if ciphers.Set && minVersion.V == "1.3" {
+		r.add(ciphers.At, "ciphers are chosen for TLS 1.2 only, which min_version rules out", "leave one of the two out")
 	}
 	known, weak := map[string]uint16{}, map[string]bool{}
 	var names []string
-	for _, s := range tls.CipherSuites() {
+	for _, s := range allowed {
 		if s.SupportedVersions[0] < tls.VersionTLS13 {
 			known[s.Name] = s.ID
 			names = append(names, s.Name)
@@ -76,11 +76,15 @@ func (r *report) suites(raw *rawFrontendTLS) (ids []uint16) {
 	for _, s := range tls.InsecureCipherSuites() {
 		weak[s.Name] = true
 	}
-	for _, t := range raw.Ciphers.V {
+	for _, t := range ciphers.V {
 		id, ok := known[t.V]
 		switch {
 		case ok:
 			ids = append(ids, id)
+			if strings.Contains(t.V, "_RC4_") || strings.Contains(t.V, "_3DES_") {
+				r.warn(t.At, t.V+" is broken: somebody who records enough of the traffic can read parts of it",
+					"enable a suite with AES on the backends, and name that one")
+			}
 		case weak[t.V]:
 			r.add(t.At, fmt.Sprintf("%s is broken or without forward secrecy", t.V), "known here: "+strings.Join(names, ", "))
 		case strings.HasPrefix(t.V, "TLS_AES_"), strings.HasPrefix(t.V, "TLS_CHACHA20_"):

@@ -256,6 +256,7 @@ type rawPoolTLS struct {
 	CAFile      text    `toml:"ca_file"`
 	ServerName  text    `toml:"server_name"`
 	MinVersion  text    `toml:"min_version" default:"1.2" oneof:"1.2,1.3"`
+	Ciphers     list    `toml:"ciphers" max:"32"`
 	Certificate text    `toml:"certificate"`
 	Verify      boolean `toml:"verify" default:"true"`
 	VerifyName  boolean `toml:"verify_name" default:"true"`

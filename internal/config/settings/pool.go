@@ -155,6 +155,8 @@ type PoolTLS struct {
 	Certificate *Certificate `json:"certificate,omitempty"` // for backends that ask for one; nil: none
 	Verify      bool         `json:"verify"`                // false: any certificate is accepted
 	AnyName     bool         `json:"any_name,omitempty"`    // only the chain is verified
+
+	CipherSuites []uint16 `json:"cipher_suites,omitempty"` // of TLS 1.2; none: those that Go considers safe
 }
 
 // ConsulPrefix begins the Host of a [StaticBackend] that stands for a service in a Consul catalog. The service's name

@@ -29,6 +29,7 @@ const (
 	FeatureConnectFrom        Feature = "connect_from"
 	FeatureHeaderPatterns     Feature = "header_patterns"
 	FeatureSlashedNames       Feature = "slashed_names"
+	FeaturePoolCiphers        Feature = "pool_ciphers"
 )
 
 // ProxyPrepared returns the response of this release's proxy to a [Prepare]. A keeper of release 1.0 reads no list of
@@ -56,6 +57,7 @@ func ProxyPrepared(id uint64) *Prepared {
 		FeatureConnectFrom,
 		FeatureHeaderPatterns,
 		FeatureSlashedNames,
+		FeaturePoolCiphers,
 	}
 	return &Prepared{ID: id, Features: features, KnowsFilters: true, KnowsFormats: true}
 }

@@ -192,7 +192,10 @@ func backendTLS(t *settings.PoolTLS) (*lbcore.BackendTLS, error) {
 	if t == nil {
 		return nil, nil
 	}
-	c := &lbcore.BackendTLS{ServerName: t.ServerName, MinVersion: t.MinVersion, Unverified: !t.Verify, AnyName: t.AnyName}
+	c := &lbcore.BackendTLS{
+		ServerName: t.ServerName, MinVersion: t.MinVersion, CipherSuites: t.CipherSuites,
+		Unverified: !t.Verify, AnyName: t.AnyName,
+	}
 	if len(t.CAs) > 0 {
 		c.RootCAs = x509.NewCertPool()
 		if !c.RootCAs.AppendCertsFromPEM(t.CAs) {

@@ -65,6 +65,10 @@ func TestModeRoutesAndTLSReachTheCore(t *testing.T) {
 	if p := pools[0]; p.SendProxy != 2 || p.Protocol != lbcore.ProtocolHTTP2 || p.TLS == nil || p.TLS.ServerName != "x" || p.TLS.MinVersion != 0x0304 || p.TLS.Unverified || pools[1].TLS != nil {
 		t.Errorf("%+v", pools)
 	}
+	suites := []uint16{0x002f}
+	if c, err := backendTLS(&settings.PoolTLS{CipherSuites: suites}); err != nil || !slices.Equal(c.CipherSuites, suites) {
+		t.Errorf("%+v, %v", c, err)
+	}
 	for _, bad := range []settings.PoolTLS{{CAs: []byte("x")}, {Certificate: &settings.Certificate{}}} {
 		if _, err := poolConfigs([]settings.Pool{{Name: "web", TLS: &bad}}); err == nil {
 			t.Errorf("%+v is taken", bad)

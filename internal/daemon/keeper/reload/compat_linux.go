@@ -50,6 +50,9 @@ var features = []struct {
 		return len(f.RemoveRequestRegex)+len(f.RemoveResponseRegex) > 0
 	})},
 	{ipc.FeatureSlashedNames, "the placeholders ssl_c_s_dn and ssl_c_i_dn", usesSlashedNames},
+	{ipc.FeaturePoolCiphers, "ciphers of a pool", anyPool(func(p config.Pool) bool {
+		return p.TLS != nil && len(p.TLS.CipherSuites) > 0
+	})},
 }
 
 // featuresOf returns the features that a configuration uses.

@@ -53,6 +53,7 @@ func TestAProxyOfRelease1GetsNoNewerKeysOfPools(t *testing.T) {
 	for keys, refusal := range map[string]string{
 		"backends = [\"10.0.0.1:80 cookie=s1\"]\nsticky.cookie = \"S\"":         "would ignore cookie= of a backend",
 		"policy = \"hash\"\nhash_on = \"header:A\"\nhash_fallback = \"random\"": "would ignore hash_fallback",
+		`tls.ciphers = ["TLS_RSA_WITH_AES_128_CBC_SHA"]`:                        "would ignore ciphers of a pool",
 	} {
 		c, _ := reloading(t, reloadBase, reloadBase+"[pool.other]\n"+keys+"\n")
 		c.r.Message(supervise.ProxyName, &ipc.Prepared{ID: 1, KnowsFilters: true, KnowsFormats: true})
