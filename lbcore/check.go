@@ -176,12 +176,12 @@ func (v *poolView) checkOnce(ctx context.Context, b *Backend) error {
 	}
 	asker := cfg.prober
 	if b.socket != "" {
-		return asker.AskSocket(ctx, b.socket, v.checkTLS.base())
+		return explainCheck(asker.AskSocket(ctx, b.socket, v.checkTLS.base()))
 	}
 	if port := uint16(b.checkPort.Load()); port != 0 {
 		asker = asker.At(port)
 	}
-	return v.checkTLS.check(ctx, asker, b)
+	return explainCheck(v.checkTLS.check(ctx, asker, b))
 }
 
 // recordResult handles the result of a check, or of a request's connection attempt. For the latter, took is 0.

@@ -294,10 +294,10 @@ func TestAPoolIsCheckedInAnyWay(t *testing.T) {
 		{"a connection", plain, lbcore.PoolConfig{Protocol: lbcore.ProtocolHTTP2}, ""},
 		{"HTTP/2 that the pool does not speak", plain, lbcore.PoolConfig{Check: lbcore.CheckConfig{Question: check.Question{Kind: check.HTTP, HTTP2: true, Status: check.Statuses{{100, 599}}}}}, ""},
 		{"TLS that the pool does not speak", secured, lbcore.PoolConfig{Check: lbcore.CheckConfig{TLS: trusted}}, ""},
-		{"with a stranger's authority", secured, lbcore.PoolConfig{Check: lbcore.CheckConfig{TLS: &lbcore.BackendTLS{RootCAs: untrusted.pool(), ServerName: "app.example"}}}, "TLS handshake: x509: certificate signed by unknown authority"},
+		{"with a stranger's authority", secured, lbcore.PoolConfig{Check: lbcore.CheckConfig{TLS: &lbcore.BackendTLS{RootCAs: untrusted.pool(), ServerName: "app.example"}}}, "TLS handshake: its certificate is signed by an unknown authority"},
 		{"with any name", secured, lbcore.PoolConfig{TLS: &lbcore.BackendTLS{RootCAs: a.pool(), AnyName: true}}, ""},
-		{"with any name of a stranger", secured, lbcore.PoolConfig{TLS: &lbcore.BackendTLS{RootCAs: untrusted.pool(), AnyName: true}}, "signed by unknown authority"},
-		{"with another name", secured, lbcore.PoolConfig{TLS: trusted, Check: lbcore.CheckConfig{TLS: &lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "other.example"}}}, "not other.example"},
+		{"with any name of a stranger", secured, lbcore.PoolConfig{TLS: &lbcore.BackendTLS{RootCAs: untrusted.pool(), AnyName: true}}, "signed by an unknown authority"},
+		{"with another name", secured, lbcore.PoolConfig{TLS: trusted, Check: lbcore.CheckConfig{TLS: &lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "other.example"}}}, `not for "other.example"`},
 		{"in plain text where the pool speaks TLS", secured, lbcore.PoolConfig{TLS: trusted, Check: lbcore.CheckConfig{Question: check.Question{Kind: check.HTTP}, Plain: true}}, "GET /: no answer"},
 		{"TLS is asked for the client's certificate", serve(grpc.Creds(credentials.NewTLS(&tls.Config{Certificates: []tls.Certificate{cert}, ClientCAs: a.pool(), ClientAuth: tls.RequireAndVerifyClientCert}))), lbcore.PoolConfig{
 			Protocol: lbcore.ProtocolHTTP2, Check: lbcore.CheckConfig{Question: byGRPC},

@@ -101,7 +101,8 @@ func dialBackend(ctx context.Context, v *poolView, b *Backend) (net.Conn, error)
 	}
 	d := &net.Dialer{Timeout: v.cfg.Timeouts.Connect}
 	if v.tls != nil {
-		return (&tls.Dialer{NetDialer: d, Config: v.tls.config(b, true)}).DialContext(ctx, network, addr)
+		conn, err := (&tls.Dialer{NetDialer: d, Config: v.tls.config(b, true)}).DialContext(ctx, network, addr)
+		return conn, explainTLS(err)
 	}
 	return d.DialContext(ctx, network, addr)
 }

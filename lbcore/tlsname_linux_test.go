@@ -40,7 +40,7 @@ func TestABackendGivenByNameIsVerifiedByItsNameOrItsAddress(t *testing.T) {
 		"the address":                  {withSNI: &addressed, withoutSNI: &addressed},
 		"the address, and SNI refused": {withoutSNI: &addressed},
 		"unverified, and SNI refused":  {withoutSNI: &other, pool: lbcore.BackendTLS{Unverified: true}},
-		"another name":                 {withSNI: &other, withoutSNI: &other, down: "not app.example"},
+		"another name":                 {withSNI: &other, withoutSNI: &other, down: `not for "app.example"`},
 		"another authority":            {withSNI: &untrusted, withoutSNI: &untrusted, down: "unknown authority"},
 		"expired":                      {withSNI: &expired, withoutSNI: &expired, down: "expired"},
 		"the pool wants another name":  {withSNI: &named, pool: lbcore.BackendTLS{ServerName: "pool.example"}, down: "pool.example"},

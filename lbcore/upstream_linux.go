@@ -522,7 +522,7 @@ func (u *upstream) handshakeDone(err error) {
 		err = errNoHTTP2
 	}
 	if err != nil {
-		u.failed(connectFailed, err)
+		u.failed(connectFailed, explainTLS(err))
 	} else {
 		u.readable, u.writable = true, true
 		x.hedgeWon(u) // hedging may have begun during the handshake: see backendSuspect

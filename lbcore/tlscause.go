@@ -1,0 +1,134 @@
+package lbcore
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/check"
+)
+
+// explainedError gives an error a text in plain words.
+type explainedError struct {
+	text string
+	err  error
+}
+
+func (e *explainedError) Error() string { return e.text }
+
+func (e *explainedError) Unwrap() error { return e.err }
+
+// explainTLS says why a handshake with a backend has failed, and what helps, in a clause about that backend. The result
+// wraps err. It is err itself if nothing better is known, and so nil for nil.
+func explainTLS(err error) error {
+	if text := tlsCause(err); text != "" {
+		return &explainedError{text, err}
+	}
+	return err
+}
+
+// explainCheck is explainTLS for the result of a check, which may have failed at another stage.
+func explainCheck(err error) error {
+	if err == nil || check.FailureOf(err).Stage != check.StageHandshake {
+		return err
+	}
+	if text := tlsCause(err); text != "" {
+		return &explainedError{"TLS handshake: " + text, err}
+	}
+	return err
+}
+
+// The alerts by which a server says that it shares nothing with its client (RFC 8446, 6.2).
+const (
+	alertHandshakeFailure     tls.AlertError = 40
+	alertProtocolVersion      tls.AlertError = 70
+	alertInsufficientSecurity tls.AlertError = 71
+)
+
+// tlsCause returns the text for explainTLS, or "". The texts are short, since check.Reason cuts them at 240 bytes.
+func tlsCause(err error) string {
+	if err == nil {
+		return ""
+	}
+	if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil { // only the first record has Conn
+		speaks := "does not speak TLS"
+		if string(e.RecordHeader[:]) == "HTTP/" {
+			speaks = "speaks plain HTTP, not TLS"
+		}
+		return "it " + speaks + "; use its port for TLS, or remove tls from the pool or its check"
+	}
+	if e, ok := errors.AsType[x509.HostnameError](err); ok {
+		return wrongName(e.Certificate, e.Host)
+	}
+	if e, ok := errors.AsType[x509.UnknownAuthorityError](err); ok && e.Cert != nil {
+		return untrustedSignature(e.Cert)
+	}
+	if e, ok := errors.AsType[x509.CertificateInvalidError](err); ok && e.Reason == x509.Expired {
+		return outOfDate(e.Cert)
+	}
+	switch {
+	case isAlert(err, alertProtocolVersion), strings.Contains(err.Error(), oldVersionText):
+		return "it has no version of TLS that the pool allows; it needs TLS 1.2 at least, or 1.3 if min_version says so"
+	case isAlert(err, alertHandshakeFailure), isAlert(err, alertInsufficientSecurity):
+		return "it refused the handshake: it shares no cipher or version with the pool (see ciphers and min_version), " +
+			"or it wants a client certificate (see certificate)"
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET):
+		return "it closed the connection during the handshake: it may be stopping, not speak TLS, " +
+			"or share no cipher or version with the pool (see ciphers and min_version)"
+	}
+	return ""
+}
+
+// oldVersionText is in the error of crypto/tls for a server that answers with too old a version. That has no type.
+const oldVersionText = "server selected unsupported protocol version"
+
+// isAlert reports whether an alert has caused err. crypto/tls does not export the type of those that it receives, but
+// gives them the same text.
+func isAlert(err error, alert tls.AlertError) bool {
+	return strings.HasSuffix(err.Error(), alert.Error())
+}
+
+func wrongName(c *x509.Certificate, want string) string {
+	names := slices.Clone(c.DNSNames)
+	for _, ip := range c.IPAddresses {
+		names = append(names, ip.String())
+	}
+	const waysOut = "give it one with a subjectAltName, or set verify_name = false beside ca_file"
+	switch {
+	case len(names) > 0:
+		return fmt.Sprintf("its certificate is for %.80q, not for %q; set server_name to a name that it has",
+			strings.Join(names, ", "), want)
+	case c.Subject.CommonName != "":
+		return fmt.Sprintf("its certificate has the name %.64q only in the CN, which does not count; %s",
+			c.Subject.CommonName, waysOut)
+	}
+	return "its certificate names no host; " + waysOut
+}
+
+func untrustedSignature(c *x509.Certificate) string {
+	switch c.SignatureAlgorithm {
+	case x509.MD5WithRSA, x509.SHA1WithRSA, x509.ECDSAWithSHA1: // no authority in ca_file would help
+		return fmt.Sprintf("a certificate of its chain is signed with %v, which is not trusted; have it signed with SHA-256",
+			c.SignatureAlgorithm)
+	}
+	return fmt.Sprintf("its certificate is signed by an unknown authority, %.80q; "+
+		"add that one to ca_file, or let the backend send its whole chain", c.Issuer.String())
+}
+
+func outOfDate(c *x509.Certificate) string {
+	const layout = "2006-01-02 15:04 UTC"
+	whose := "its certificate"
+	if c.IsCA {
+		whose = fmt.Sprintf("the certificate of %.80q", c.Subject.String())
+	}
+	if time.Now().Before(c.NotBefore) {
+		return fmt.Sprintf("%s is not valid before %s; check the clocks", whose, c.NotBefore.UTC().Format(layout))
+	}
+	return fmt.Sprintf("%s expired on %s; renew it", whose, c.NotAfter.UTC().Format(layout))
+}
