@@ -156,7 +156,7 @@ func (b *builder) listensAt(port string) bool {
 // generalDifferences hold for every frontend for HTTP.
 var generalDifferences = []string{
 	"Tandem removes X-Forwarded-*, Forwarded and Proxy from the requests of clients, and HAProxy passes them on. If other proxies are in front, such as a CDN or a balancer that terminates TLS, name their networks in trusted of each frontend: otherwise apps do not learn the client's address, nor that it used https. Lists of addresses then apply to the visitors, so move a list that admits only those proxies from allow or allow_files to the frontend's connect_from or connect_from_files. Where X-Forwarded-For is sent, -Proto and -Port are sent, too",
-	`Tandem answers CONNECT with 501, and sends "GET http://host/path" on as "GET /path". It answers 400 to a request with bare line feeds, or with "\" or a stray "%" in its path. If no server accepts the connection, the status is 502 or 504, not 503`,
+	`Tandem answers CONNECT with 501, and sends "GET http://host/path" on as "GET /path". It answers 400 to a request with bare line feeds, or with "\" or "%00" in its path. If no server accepts the connection, the status is 502 or 504, not 503`,
 }
 
 // noteGeneral reports these.
