@@ -2,7 +2,8 @@ package logformat
 
 import "crypto/tls"
 
-// CipherName returns OpenSSL's name for a cipher suite that Tandem can use, as %sslc shows it; "" for any other.
+// CipherName returns OpenSSL's name for a cipher suite that Tandem can use, as %sslc shows it; "" for RC4, 3DES and
+// any other.
 func CipherName(id uint16) string { return cipherNames[id] }
 
 var cipherNames = map[uint16]string{
@@ -20,4 +21,13 @@ var cipherNames = map[uint16]string{
 	tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256:         "ECDHE-RSA-AES128-GCM-SHA256",
 	tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384:         "ECDHE-RSA-AES256-GCM-SHA384",
 	tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256:   "ECDHE-RSA-CHACHA20-POLY1305",
+
+	// Only pools use these, and only if they name them.
+	tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256: "ECDHE-ECDSA-AES128-SHA256",
+	tls.TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256:   "ECDHE-RSA-AES128-SHA256",
+	tls.TLS_RSA_WITH_AES_128_CBC_SHA:            "AES128-SHA",
+	tls.TLS_RSA_WITH_AES_256_CBC_SHA:            "AES256-SHA",
+	tls.TLS_RSA_WITH_AES_128_CBC_SHA256:         "AES128-SHA256",
+	tls.TLS_RSA_WITH_AES_128_GCM_SHA256:         "AES128-GCM-SHA256",
+	tls.TLS_RSA_WITH_AES_256_GCM_SHA384:         "AES256-GCM-SHA384",
 }

@@ -147,6 +147,9 @@ type builder struct {
 	bindOptions []string // options of each bind with ssl
 	trusting    bool     // by default, servers' certificates are not verified
 
+	defaultCiphers directive // ssl-default-server-ciphers
+	serversUseTLS  bool      // some server or its check does
+
 	users    map[string]bool // users of the statistics, with their passwords
 	called   bool            // tools refer to servers by name
 	userSets bool            // some statistics page needs a password

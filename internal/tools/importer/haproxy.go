@@ -223,7 +223,7 @@ var unneededGlobals = map[string]string{
 	"ca-base": "applied to the paths below", "crt-base": "applied to the paths below",
 	"ssl-default-bind-ciphers":        "only secure ciphers are offered; [frontend.tls] ciphers chooses among them",
 	"ssl-default-bind-ciphersuites":   "the TLS 1.3 ciphers are all secure and cannot be chosen",
-	"ssl-default-server-ciphers":      "connections to servers use only secure ciphers",
+	"ssl-default-server-ciphers":      "no pool with TLS uses this list",
 	"ssl-default-server-ciphersuites": "the TLS 1.3 ciphers are all secure and cannot be chosen",
 	"ssl-default-server-options":      "connections to servers use TLS 1.2 or 1.3",
 	"tune.ssl.default-dh-param":       "keys are exchanged by elliptic curves, which need no DH parameters",
@@ -246,6 +246,9 @@ func (b *builder) global(d directive) {
 	case d.words[0] == "ssl-server-verify" && len(d.words) == 2:
 		b.trusting = d.words[1] == "none"
 		b.record(d.position, Taken, "applied to the servers below")
+	case d.words[0] == "ssl-default-server-ciphers" && len(d.words) == 2:
+		b.defaultCiphers = d
+		b.record(d.position, Left, unneededGlobals[d.words[0]]) // see serverCiphers
 	case d.words[0] == "ssl-default-bind-options":
 		b.bindOptions = append(b.bindOptions, d.words[1:]...)
 		b.record(d.position, Taken, "applied to each bind with ssl")

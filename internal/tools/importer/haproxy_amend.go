@@ -51,6 +51,7 @@ func (b *builder) finishAmendments() {
 		b.noteBypassedLines(p)
 		if p.pool != nil {
 			b.poolPages(p, pages)
+			b.poolCiphers(p)
 			b.nameservers(p)
 			b.externalPath(p)
 			b.expectedBackends(p)

@@ -8,18 +8,18 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/logformat"
 )
 
-// suitesOf evaluates a cipher list of OpenSSL for the suites of TLS 1.2 that Tandem has. only says that the list names
-// nothing else.
-func suitesOf(list string) (chosen []*tls.CipherSuite, only bool) {
+// suitesOf evaluates a cipher list of OpenSSL for some suites of TLS 1.2. only says that the list names nothing else.
+func suitesOf(list string, among []*tls.CipherSuite) (chosen []*tls.CipherSuite, only bool) {
 	on, banned := map[uint16]bool{}, map[uint16]bool{}
 	only = true
 	for _, item := range strings.FieldsFunc(list, func(r rune) bool { return r == ':' || r == ',' || r == ' ' }) {
-		how := item[0]
-		if how == '+' || how == '@' { // these only change the order
+		item, _, _ = strings.Cut(item, "@") // @STRENGTH and @SECLEVEL need no colon before them
+		if item == "" || item[0] == '+' {   // this only changes the order
 			continue
 		}
+		how := item[0]
 		words, exact := strings.Split(strings.TrimLeft(item, "!-"), "+"), false
-		for _, s := range olderSuites() {
+		for _, s := range among {
 			exact = exact || item == logformat.CipherName(s.ID)
 			if groups := groupsOf(s); !slices.ContainsFunc(words, func(w string) bool { return !slices.Contains(groups, w) }) {
 				banned[s.ID] = banned[s.ID] || how == '!'
@@ -28,24 +28,41 @@ func suitesOf(list string) (chosen []*tls.CipherSuite, only bool) {
 		}
 		only = only && (exact || how == '!' || how == '-')
 	}
-	return slices.DeleteFunc(olderSuites(), func(s *tls.CipherSuite) bool { return !on[s.ID] }), only
+	return slices.DeleteFunc(slices.Clone(among), func(s *tls.CipherSuite) bool { return !on[s.ID] }), only
 }
 
-// olderSuites returns the suites of TLS 1.2 that Tandem has.
+// olderSuites returns the suites of TLS 1.2 that Tandem offers by default. A frontend has no others.
 func olderSuites() []*tls.CipherSuite {
 	return slices.DeleteFunc(tls.CipherSuites(), func(s *tls.CipherSuite) bool { return s.SupportedVersions[0] == tls.VersionTLS13 })
 }
 
+// poolSuites returns the suites that the import may give a pool: all of TLS 1.2 but those with RC4 or 3DES.
+func poolSuites() []*tls.CipherSuite {
+	broken := func(s *tls.CipherSuite) bool { return !strings.Contains(s.Name, "_AES_") }
+	return append(olderSuites(), slices.DeleteFunc(tls.InsecureCipherSuites(), broken)...)
+}
+
+func areDefaultSuites(suites []*tls.CipherSuite) bool {
+	return slices.EqualFunc(suites, olderSuites(), func(a, b *tls.CipherSuite) bool { return a.ID == b.ID })
+}
+
+// suiteGroups are the words of a cipher list, by a part of the names of the suites that they stand for. $ is the end.
+var suiteGroups = map[string]string{
+	"TLS_ECDHE_": "ECDH ECDHE EECDH kECDHE kEECDH", "TLS_RSA_": "RSA kRSA", "_ECDSA_": "ECDSA aECDSA", "_RSA_": "aRSA",
+	"_AES_128_": "AES AES128", "_AES_256_": "AES AES256", "_GCM_": "AESGCM TLSv1.2", "_CHACHA20_": "CHACHA20 TLSv1.2",
+	"_CBC_": "CBC", "_CBC_SHA$": "SHA SHA1", "_CBC_SHA256": "SHA256 TLSv1.2",
+}
+
 // groupsOf returns the words of a cipher list that stand for a suite.
 func groupsOf(s *tls.CipherSuite) []string {
-	groups := logformat.CipherName(s.ID) + " ALL DEFAULT HIGH ECDH ECDHE EECDH kECDHE kEECDH"
-	for part, words := range map[string]string{
-		"_ECDSA_": "ECDSA aECDSA", "_RSA_": "aRSA", "_AES_128_": "AES AES128", "_AES_256_": "AES AES256",
-		"_GCM_": "AESGCM TLSv1.2", "_CHACHA20_": "CHACHA20 TLSv1.2", "_CBC_": "CBC SHA SHA1 TLSv1 TLSv1.0",
-	} {
-		if strings.Contains(s.Name, part) {
+	groups := logformat.CipherName(s.ID) + " ALL DEFAULT HIGH"
+	for part, words := range suiteGroups {
+		if strings.Contains(s.Name+"$", part) {
 			groups += " " + words
 		}
+	}
+	if s.SupportedVersions[0] < tls.VersionTLS12 { // the version that brought the suite
+		groups += choose(strings.HasPrefix(s.Name, "TLS_RSA_"), " SSLv3", " TLSv1 TLSv1.0")
 	}
 	return strings.Fields(groups)
 }
@@ -66,7 +83,7 @@ func (b *builder) ciphers(f *block, bind directive) {
 	if list == "" || t.has("min_version") {
 		return
 	}
-	chosen, only := suitesOf(list)
+	chosen, only := suitesOf(list, olderSuites())
 	v := lineResult{Taken, "frontend.tls.ciphers; Tandem chooses their order"}
 	switch {
 	case strings.HasPrefix(list, "PROFILE="):
@@ -89,6 +106,85 @@ func (b *builder) ciphers(f *block, bind directive) {
 		b.addDifference(from, v.note)
 	}
 }
+
+// serverSuites evaluates the cipher list of a server. Without a list that it can use, a pool has Tandem's defaults.
+func serverSuites(list string) ([]*tls.CipherSuite, lineResult) {
+	chosen, only := suitesOf(list, poolSuites())
+	switch {
+	case list == "":
+		return olderSuites(), lineResult{Taken, ""}
+	case strings.HasPrefix(list, "PROFILE="):
+		return olderSuites(), lineResult{Changed, "the system's policy is not read: servers are offered the default ciphers"}
+	case len(chosen) == 0:
+		return olderSuites(), lineResult{Left, "none of these ciphers is taken over: servers are offered the default ones"}
+	}
+	v := lineResult{Taken, "pool.tls.ciphers; Tandem chooses their order"}
+	if areDefaultSuites(chosen) {
+		v.note = "it allows the ciphers that a pool offers by default"
+	}
+	if !only {
+		v = lineResult{Changed, v.note + "; a server needs ECDHE or RSA key exchange, with AES-GCM, " +
+			"ChaCha20, AES-CBC and SHA-1, or AES-128-CBC and SHA-256"}
+	}
+	return chosen, v
+}
+
+// serverCiphers takes over the cipher list of a server with TLS, or the default for all of them.
+func (b *builder) serverCiphers(s *server) {
+	list, from := s.tls.ciphers, s.from.position
+	if d := b.defaultCiphers; list == "" && len(d.words) > 1 {
+		list, from = d.words[1], d.position
+	}
+	suites, v := serverSuites(list)
+	s.tls.suites = suites
+	switch {
+	case !s.tls.on: // only its check uses TLS
+		if s.tls.ciphers != "" || slices.ContainsFunc(suites, func(c *tls.CipherSuite) bool { return c.Insecure }) {
+			s.note("its check offers the default ciphers, since only a pool with TLS can name others")
+		}
+	case from != s.from.position:
+		b.amend(from, v.became, v.note)
+	case v.became == Left: // the server probably needs one of them
+		s.lose("ciphers "+list, v.note)
+	case v.became == Changed:
+		s.note(v.note)
+	}
+}
+
+// poolCiphers gives a pool the suites of all of its servers, unless these are the default ones.
+func (b *builder) poolCiphers(p *proxy) {
+	if p.protocolSet == nil || !p.protocolSet.on {
+		return
+	}
+	wanted := map[uint16]bool{}
+	for _, s := range p.servers {
+		for _, suite := range s.tls.suites {
+			wanted[suite.ID] = true
+		}
+	}
+	for _, s := range p.servers {
+		if len(s.tls.suites) < len(wanted) {
+			b.addDifference(s.from.position, "it is also offered the ciphers of the other servers: a pool has one list")
+		}
+	}
+	suites := slices.DeleteFunc(poolSuites(), func(s *tls.CipherSuite) bool { return !wanted[s.ID] })
+	if areDefaultSuites(suites) {
+		return
+	}
+	t := b.table(poolTLSHead(p.pool.head), p.from.position)
+	for _, s := range suites {
+		t.append("ciphers", quote(s.Name), t.from)
+	}
+	t.list("ciphers", t.from).apart = true
+}
+
+// olderServersNote holds for every connection to a server with TLS.
+const olderServersNote = "Tandem may not reach an older server with TLS that HAProxy reaches. " +
+	"OpenSSL's default list has RSA key exchange, and CBC with SHA-256, " +
+	"which Tandem offers only if ciphers in [pool.NAME.tls] names them. " +
+	"It has no DHE, no CBC with SHA-384, and no TLS below 1.2. " +
+	"Where a name is verified, it must be in the certificate's subjectAltName: the CN does not count. " +
+	"'tandem backends' says why a check fails"
 
 const newSuitesNote = "all three ciphers of TLS 1.3 are offered: they cannot be chosen"
 

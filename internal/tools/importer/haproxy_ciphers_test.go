@@ -19,13 +19,14 @@ func TestACipherListChoosesWhatOpenSSLChooses(t *testing.T) {
 		"HIGH:!aNULL:!MD5", "DEFAULT:!SHA1", "ALL:-AES:AES256+ECDSA", "ALL:!AES:AES256", "EECDH+AESGCM,EDH+AESGCM", "RSA+AES:ECDHE+aRSA+CHACHA20",
 		"ECDH+AESGCM:ECDH+CHACHA20:ECDH+AES256:!SHA1:!AESCCM", "kEECDH+AES128:+SHA:@STRENGTH", "TLSv1.2:!aECDSA", "ECDHE:!SHA256:!SHA384:!CBC",
 		"ECDHE-RSA-AES128-SHA256:ECDHE-ECDSA-AES256-SHA", "AES128-GCM-SHA256:DHE-RSA-AES128-GCM-SHA256",
+		"DEFAULT@SECLEVEL=1", "HIGH:!kRSA", "HIGH:!RSA", "HIGH:!aRSA", "ALL:!SHA256", "ALL:!SSLv3", "ALL:!TLSv1", "kRSA+SHA1",
 	} {
 		out, err := exec.Command("openssl", "ciphers", list).Output()
 		if err != nil {
 			t.Fatal(list, err)
 		}
-		chosen, _ := suitesOf(list)
-		for _, s := range olderSuites() {
+		chosen, _ := suitesOf(list, poolSuites())
+		for _, s := range poolSuites() {
 			name := logformat.CipherName(s.ID)
 			got := slices.ContainsFunc(chosen, func(o *tls.CipherSuite) bool { return o.ID == s.ID })
 			if want := slices.Contains(strings.Split(strings.TrimSpace(string(out)), ":"), name); got != want || name == "" {

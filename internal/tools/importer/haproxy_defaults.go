@@ -159,8 +159,11 @@ var generalDifferences = []string{
 	`Tandem answers CONNECT with 501, and sends "GET http://host/path" on as "GET /path". It answers 400 to a request with bare line feeds, or with "\" or "%00" in its path. If no server accepts the connection, the status is 502 or 504, not 503`,
 }
 
-// noteGeneral reports these.
+// noteGeneral reports these, and what holds for all servers with TLS.
 func (b *builder) noteGeneral() {
+	if b.serversUseTLS {
+		b.items = append(b.items, Item{Became: Changed, Note: olderServersNote})
+	}
 	http := func(x *block) bool { return x.head == "[[frontend]]" && x.value("mode") == "" }
 	if len(b.all) == 0 || !slices.ContainsFunc(b.blocks, http) {
 		return

@@ -2,6 +2,7 @@ package importer
 
 import (
 	"cmp"
+	"crypto/tls"
 	"fmt"
 	"net/netip"
 	"path/filepath"
@@ -130,6 +131,10 @@ func (b *builder) server(p *proxy, d directive) (became, note string) {
 	if s.checked {
 		s.checkTLS(link)
 		s.checkProxyHeader(link)
+	}
+	if s.tls.on || s.checked && link.tls {
+		b.serversUseTLS = true
+		b.serverCiphers(s)
 	}
 	if p.addrs == nil {
 		p.addrs = map[string]bool{}
@@ -407,6 +412,9 @@ type serverTLS struct {
 	checkSNI                        string
 	h2                              bool // alpn contains only h2
 	other                           []unsupported
+
+	ciphers string             // its own list
+	suites  []*tls.CipherSuite // what that list, or the default one, comes to
 }
 
 // tlsKeys are the values for [pool.NAME.tls]. The zero value means no TLS.
@@ -440,7 +448,16 @@ func (t *serverTLS) option(word, next string) int {
 		}
 	case "crl-file":
 		t.other = append(t.other, unsupported{word, "this list of revoked certificates is not read"})
-	case "ssl-min-ver", "ssl-max-ver", "ciphers", "ciphersuites":
+	case "ciphers":
+		t.ciphers = next
+	case "ciphersuites":
+		if !hasNewSuites(next) {
+			t.other = append(t.other, unsupported{word, newSuitesNote})
+		}
+	case "ssl-min-ver", "ssl-max-ver":
+		if word == "ssl-max-ver" && next != "TLSv1.2" && next != "TLSv1.3" {
+			word += " " + next // with such a version the option is not harmless: the server may have no newer one
+		}
 		t.other = append(t.other, unsupported{word, "Tandem uses TLS 1.2 and 1.3, and min_version can raise the minimum"})
 	default:
 		return 0
