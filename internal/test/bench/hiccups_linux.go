@@ -106,9 +106,7 @@ func (t *take) worse() []string {
 		peer.Failed = 0
 	}
 	worse := append(t.results[0].Beyond(peer, t.cost, t.noise), t.results[0].Status.Lacks(t.readings)...)
-	if got, limit := t.results[0].Waited, t.results[0].WaitLimit(t.results[1])+t.knownWait+t.chanceWait; got > limit {
-		worse = append(worse, fmt.Sprintf("seconds waited: got %.0f, want at most %.0f", got.Seconds(), limit.Seconds()))
-	}
+	worse = append(worse, t.slower()...)
 	if wrong := t.results[0].Status.Wrong; len(wrong) > 0 {
 		worse = append(worse, wrong[0])
 	}
@@ -117,6 +115,19 @@ func (t *take) worse() []string {
 		worse = append(worse, fmt.Sprintf("ARP frames in a second: got %d, want at most %d", got, limit))
 	}
 	return worse
+}
+
+// slower says whether Tandem's clients have waited longer than they may.
+func (t *take) slower() []string {
+	tandem, peer := t.results[0], t.results[1]
+	least, limit := peer.InTime*9/10, tandem.WaitLimit(peer)+t.knownWait+t.chanceWait
+	switch {
+	case t.byTimeliness && tandem.InTime < least:
+		return []string{fmt.Sprintf("served in time: got %d, want at least %d", tandem.InTime, least)}
+	case !t.byTimeliness && tandem.Waited > limit:
+		return []string{fmt.Sprintf("seconds waited: got %.0f, want at most %.0f", tandem.Waited.Seconds(), limit.Seconds())}
+	}
+	return nil
 }
 
 func (t *take) verdict() string {
@@ -142,7 +153,7 @@ func printTakes(out io.Writer, contenders []contender, takes []*take) error {
 	}
 	fmt.Fprintln(out, "Each cell has", strings.Join(names, " / "))
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "scene\trequests\t%s\twaited (s)\tslowest (s)\tslowest order (s)\tARP/s at start\tARP/s\tstatus right\tverdict\n", strings.Join(kit.LossNames, "\t"))
+	fmt.Fprintf(w, "scene\trequests\tin time\t%s\twaited (s)\tslowest (s)\tslowest order (s)\tARP/s at start\tARP/s\tstatus right\tverdict\n", strings.Join(kit.LossNames, "\t"))
 	for _, t := range takes {
 		cell := func(value func(kit.Result) any) {
 			var all []string
@@ -153,6 +164,7 @@ func printTakes(out io.Writer, contenders []contender, takes []*take) error {
 		}
 		fmt.Fprint(w, t.name, "\t")
 		cell(func(r kit.Result) any { return r.Requests })
+		cell(func(r kit.Result) any { return r.InTime })
 		for i := range kit.LossNames {
 			cell(func(r kit.Result) any { return r.Counts()[i] })
 		}

@@ -29,6 +29,19 @@ func TestVerdictsOfAScene(t *testing.T) {
 	}
 }
 
+func TestAnOverloadIsJudgedByTheRequestsServedInTime(t *testing.T) {
+	for want, r := range map[string]kit.Result{
+		"no worse":              {InTime: 90},
+		"behind, by":            {InTime: 100, Waited: time.Hour},
+		"WORSE: served in time": {InTime: 89},
+	} {
+		overload := &take{scene: scene{byTimeliness: true}, results: []kit.Result{r, {InTime: 100}}}
+		if got := overload.verdict(); !strings.HasPrefix(got, want) {
+			t.Errorf("%+v: got %q, want %q", r, got, want)
+		}
+	}
+}
+
 func TestTheManualShowsEachKindOfKnownLoss(t *testing.T) {
 	manual, err := os.ReadFile("../../../docs/about/measured.md")
 	if err != nil {

@@ -15,6 +15,8 @@ type scene struct {
 	readings    kit.Verdict // that the audit must have judged
 	// Tandem may exceed kit.Result.WaitLimit by these: by a known loss, and by what chance adds with either product.
 	knownWait, chanceWait time.Duration
+	// byTimeliness judges the scene by its requests that are served in time, and not by its waits.
+	byTimeliness bool
 	// mayFail says that requests must fail with any balancer. In the other scenes none may fail with Tandem.
 	mayFail bool
 }
@@ -36,6 +38,15 @@ func failing(all []scene) []scene {
 		all[i].mayFail = true
 	}
 	return all
+}
+
+// unservable marks scenes in which many requests cannot be served. The sum of the waits then mostly says how soon a
+// balancer gives them up, which costs the ones that would have been served later.
+func unservable(all []scene) []scene {
+	for i := range all {
+		all[i].byTimeliness = true
+	}
+	return failing(all)
 }
 
 // waiting marks scenes in which the clients of Tandem are known to wait longer, by up to this much in all.
@@ -117,7 +128,7 @@ func backendScenes() [][]scene {
 			powerLoss),
 		rows("agents-gets", panicking, reading, powerLoss),
 		// Requests at the balancer that is cut off try each backend until their timeouts.
-		waiting(5000*s, failing(rows("gets", threads, reading, kit.ActiveCutOff))),
+		unservable(rows("gets", threads, reading, kit.ActiveCutOff)),
 		audited(showsOutage, failing(rows("two", two, reading, kit.Broken(1).Varying(timing), kit.Broken(2).Varying(timing)))),
 		audited(showsHealth, rows("two", two, reading, kit.Nothing(20*s))),
 	}
@@ -141,9 +152,9 @@ func busyScenes() [][]scene {
 		// Chance decides whether an app gets one report more than its share. A third of the requests then wait for that one.
 		waitingByChance(200*s, rows("demand-0.3", workers, demand(0.33), kit.Reports(9, 8*s), kit.Reports(12, 5*s))),
 		// HAProxy's checks give busy apps up sooner, and its clients then get their error at once.
-		waiting(7000*s, failing(rows("demand-1.2", workers, demand(1.2), overload))),
-		waiting(7000*s, failing(rows("demand-1.2-impatient", workers, kit.Load{Rate: 72, Work: 200 * ms, Patience: 10 * s}, overload))),
-		waiting(130_000*s, failing(rows("demand-3", shortQueue, demand(3), overload))),
+		unservable(rows("demand-1.2", workers, demand(1.2), overload)),
+		unservable(rows("demand-1.2-impatient", workers, kit.Load{Rate: 72, Work: 200 * ms, Patience: 10 * s}, overload)),
+		unservable(rows("demand-3", shortQueue, demand(3), overload)),
 		audited(showsOutage, failing(rows("demand-3-maxconn", limited, demand(3), overload))),
 		rows("prefork-0.5", prefork, kit.Load{Rate: 30, Work: 200 * ms, Patience: 3 * s}, kit.Nothing(20*s), kit.Reports(30, 200*ms)),
 		rows("keep-alive", keepAlive, kit.Load{Gap: 2*s - 20*ms, Posts: 1}, kit.Far(40*ms)),

@@ -162,6 +162,9 @@ func (c *clients) send(u *user, method string, work time.Duration) {
 		return
 	}
 	c.result.Slowest = max(c.result.Slowest, took)
+	if took <= inTime {
+		c.result.InTime++
+	}
 	u.backend = cmp.Or(u.backend, backend)
 	if c.site.Setup.keepsUsers() && backend != u.backend && !u.moved {
 		u.moved = true

@@ -52,6 +52,7 @@ type Result struct {
 	Slowest      time.Duration // of the requests that succeeded
 	SlowestOrder time.Duration // until its response or its error
 	Waited       time.Duration // the sum over all requests and orders, of what each took beyond its work and usualDelay
+	InTime       int           // requests that were served within inTime
 	Status       Verdict
 
 	FirstFailure string // of a request; "": none has failed
@@ -61,6 +62,9 @@ type Result struct {
 
 // usualDelay is what a client does not feel as a wait.
 const usualDelay = 300 * time.Millisecond
+
+// inTime is how long a person waits for a page.
+const inTime = 10 * time.Second
 
 func (r *Result) addWait(delay time.Duration) { r.Waited += max(0, delay-usualDelay) }
 
