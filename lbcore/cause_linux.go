@@ -8,15 +8,6 @@ import (
 // This file tells the operator why the proxy has failed or refused a request. No text has the value of a header, or a
 // target, since these may be secret.
 
-// explained is an error in plainer words.
-type explained struct {
-	err  error // may be nil
-	text string
-}
-
-func (e explained) Error() string { return e.text }
-func (e explained) Unwrap() error { return e.err }
-
 // explain adds what the exchange knows to the error of its attempt.
 func (x *exchange) explain(kind failureKind, err error) error {
 	if text := x.causeOf(kind, err); text != "" {

@@ -117,7 +117,7 @@ func TestTheLogNamesTheCauseOfEach502(t *testing.T) {
 		"TLS that alerts": {responding(t, "\x15\x03\x03\x00\x02\x02\x50"), nil, "the port seems to expect TLS"},
 		"only HTTP/2":     {responding(t, "\x00\x00\x00\x04\x00\x00\x00\x00\x00"), nil, "seems to expect HTTP/2"},
 		"no HTTP/2":       {responding(t, okResponse), toHTTP2, "it did not begin HTTP/2"},
-		"no TLS":          {httpBackend(t, "b", hello("b")), unverified, "plain"},
+		"no TLS":          {httpBackend(t, "b", hello("b")), unverified, "speaks plain HTTP"},
 		"no HTTP":         {responding(t, "SSH-2.0-"+secret+"\r\n"), nil, "may not be HTTP at all"},
 		"client certificate": {
 			tlsBackend(t, "b", &tls.Config{Certificates: certificates, ClientAuth: tls.RequireAnyClientCert}, hello("b")),

@@ -14,21 +14,11 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
-// explainedError gives an error a text in plain words.
-type explainedError struct {
-	text string
-	err  error
-}
-
-func (e *explainedError) Error() string { return e.text }
-
-func (e *explainedError) Unwrap() error { return e.err }
-
 // explainTLS says why a handshake with a backend has failed, and what helps, in a clause about that backend. The result
 // wraps err. It is err itself if nothing better is known, and so nil for nil.
 func explainTLS(err error) error {
 	if text := tlsCause(err); text != "" {
-		return &explainedError{text, err}
+		return explained{err, text}
 	}
 	return err
 }
@@ -39,7 +29,7 @@ func explainCheck(err error) error {
 		return err
 	}
 	if text := tlsCause(err); text != "" {
-		return &explainedError{"TLS handshake: " + text, err}
+		return explained{err, "TLS handshake: " + text}
 	}
 	return err
 }

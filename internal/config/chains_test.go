@@ -59,6 +59,15 @@ func TestAChangeOfTheClientsAuthoritiesIsDescribedAndJudged(t *testing.T) {
 	}
 }
 
+// Both versions of a pair must let in the same clients.
+func TestAnAuthorityOfClientsWithANegativeSerialIsLeftOut(t *testing.T) {
+	a, site := ct.Issue(nil, "A", ct.CA), ct.Issue(nil, "www").File()
+	negative := ct.Issue(nil, "B", ct.CA, ct.Serial(-1))
+	if got := fmt.Sprint(summaryWith(t, site, ct.PEM(a)).Diff(summaryWith(t, site, ct.PEM(a, negative)))); strings.Contains(got, `"B"`) {
+		t.Errorf("it counts: %s", got)
+	}
+}
+
 func TestALoneCertificateOfANewIssuerIsAFlawWithAWayBack(t *testing.T) {
 	root, stranger := ct.Issue(nil, "Root", ct.CA), ct.Issue(nil, "Stranger", ct.CA)
 	one, two := ct.Issue(root, "One", ct.CA), ct.Issue(root, "Two", ct.CA)

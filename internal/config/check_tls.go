@@ -309,8 +309,8 @@ func (f *files) pair(t text, cert *settings.Certificate, keyFile string) bool {
 // caCerts reads the certificates of the authorities; nil if none are named.
 func (f *files) caCerts(t text) []byte { return f.authorities(t, false) }
 
-// authorities is caCerts. The result has the revocation lists of the file, too, if they are enforced.
-func (f *files) authorities(t text, enforcesCRLs bool) []byte {
+// authorities is caCerts. For the authorities of clients, the result has the revocation lists of the file, too.
+func (f *files) authorities(t text, ofClients bool) []byte {
 	if !t.Set || t.Bad {
 		return nil
 	}
@@ -325,6 +325,9 @@ func (f *files) authorities(t text, enforcesCRLs bool) []byte {
 			continue
 		}
 		cert, err := x509.ParseCertificate(b.Bytes)
+		if err == nil && ofClients && cert.SerialNumber.Sign() < 0 { // a peer of an older version would refuse its clients
+			err = errors.New("negative serial number")
+		}
 		if err != nil {
 			f.warn(t.At, fmt.Sprintf("%s: a certificate is left out: %s", t.V, strings.TrimPrefix(err.Error(), "x509: ")), "see: openssl x509 -noout -text -in "+t.V)
 			continue
@@ -339,7 +342,7 @@ func (f *files) authorities(t text, enforcesCRLs bool) []byte {
 	first, last := certchain.Ends(all)
 	f.watch(t.At, Expiry{Authority, t.V, certchain.Name(first.Subject), first.NotBefore, first.NotAfter, first.NotAfter.Equal(last.NotAfter)})
 	lists := slices.DeleteFunc(blocks, func(b *pem.Block) bool { return b.Type != certchain.CRLBlock })
-	if enforcesCRLs {
+	if ofClients {
 		out.Write(f.revocationLists(t, lists))
 		for _, issuer := range certchain.StrayLists(out.Bytes()) {
 			f.warn(t.At, t.V+": "+strayList(issuer), "append the list that your authority has signed with its present key; if this one is of an intermediate authority, add its certificate")
