@@ -9,7 +9,8 @@ import (
 
 // An address that stands in several pools with the same check is asked once. Its backends are due at the same time, and
 // each takes the result of a check that began after it was due. Each keeps its own health. Checks with TLS, at Unix
-// sockets and by a Checker are not shared.
+// sockets and by a Checker are not shared. Checks are the same if they send and expect the same, with the same interval,
+// jitter and timeout.
 
 // checkKey is equal for backends that can share their checks.
 type checkKey struct {

@@ -49,7 +49,7 @@ func (o *Outcomes) add(n *outcomeCounts) {
 }
 
 // Browsers cancel long polls and searches all the time. So a client that leaves unanswered is a failure only while six of
-// seven clients do.
+// seven clients do. A backend that seven of ten clients leave reaches that share at times, by chance.
 const leftPerServed = 6
 
 // That share is taken over the last departureSample departures, but over a time within these bounds.

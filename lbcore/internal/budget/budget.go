@@ -13,7 +13,8 @@ import "time"
 type Budget int64
 
 // Of returns the budget of a process that uses used, if other processes leave it available more. The configured budget
-// shrinks to what there is, but not below a quarter: giving up the last client would not save the host.
+// shrinks to what there is, but not below a quarter: giving up the last client would not save the host. An old proxy that
+// still drains is such a process.
 func Of(configured, used, available int64) Budget {
 	return Budget(min(configured, max(configured/4, used+min(available, configured))))
 }
