@@ -32,10 +32,19 @@ for image; do
 	esac
 done
 
+# A site of traefik.yaml that was started without a name has the volume lb1. So has an old lab, but with those for sockets.
+has_volume() { docker volume inspect "${unnamed}_$1" > /dev/null 2>&1; }
+has_unnamed_site() {
+	sort_containers $unnamed
+	case $containers in *traefik.yaml*) ;; *) has_volume lb1 && ! has_volume sockets-lb1 ;; esac
+}
+
 # With this line, a plain 'docker compose' finds the lab, too. But it names the project of every file in this folder, so
-# a site of traefik.yaml that was started without a name would no longer find its volumes.
-if docker volume inspect ${unnamed}_lb1 > /dev/null 2>&1; then exit; fi
-if [ "$project" = tandem-lab ] && ! grep -qs '^COMPOSE_PROJECT_NAME=' .env; then
+# such a site would no longer find its volumes.
+[ "$project" = tandem-lab ] && ! grep -qs '^COMPOSE_PROJECT_NAME=' .env || exit 0
+if has_unnamed_site; then
+	echo "A site of traefik.yaml uses the project name '$unnamed'. So give a plain 'docker compose' for the lab '-p $project'."
+else
 	{ grep -s . .env || true; echo "COMPOSE_PROJECT_NAME=$project"; } > .env.new
 	mv -f .env.new .env # it may be root's, after a run with sudo
 fi

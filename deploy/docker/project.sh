@@ -16,7 +16,7 @@ sort_containers() {
 		if [ "$folder" -ef . ] && [ "${files#*compose.yaml}" != "$files" ]; then
 			own="$own $container"
 		else
-			foreign="$foreign $container"
+			foreign="$foreign $container" foreign_folder=$folder
 		fi
 	done <<- END
 		$containers
@@ -39,7 +39,9 @@ export COMPOSE_PROJECT_NAME="$project"
 sort_containers "$project"
 if [ -n "$foreign" ]; then
 	echo "Nothing was changed: the Compose project '$project' has containers that are not from $PWD/compose.yaml:" >&2
-	[ -n "$own" ] || fail " $foreign" \
+	[ -n "$own" ] || [ -d "${foreign_folder:-.}" ] || fail " $foreign" \
+		"They come from $foreign_folder, which is gone. If you have moved this clone, remove them: docker rm -f$foreign"
+	[ -n "$own" ] || fail " $foreign" "They come from ${foreign_folder:-another folder}." \
 		"If they are the lab of another clone, end that. Otherwise set COMPOSE_PROJECT_NAME to a name that is free."
 	fail " $foreign" "This lab still runs under that name, too. Remove only the lab, and then start it again:" \
 		"  docker rm -f$own && docker network rm ${project}_site"

@@ -27,7 +27,11 @@ both=$(printf '%s\n' "$lab" "$shop")
 		{`PROJECT=docker CONTAINERS=$lab ./claim.sh`, "its old name", true},
 		// The volumes of that name may hold the certificates of a site of traefik.yaml.
 		{`PROJECT=docker CONTAINERS=$lab ./claim.sh`, "compose.sh down --remove-orphans", true},
-		{`VOLUME=docker_lb1 ./claim.sh; test ! -e .env; ./compose.sh down -v`, "works on tandem-lab.", false},
+		{`VOLUMES=docker_lb1 ./claim.sh; test ! -e .env; ./compose.sh down -v`, "works on tandem-lab.", false},
+		{`PROJECT=docker CONTAINERS="lb1|traefik.yaml|$PWD" ./claim.sh; test ! -e .env`, "'-p tandem-lab'", false},
+		// Without the name, a plain 'docker compose down' would hit the shop.
+		{`PROJECT=docker CONTAINERS=$shop VOLUMES="docker_lb1 docker_sockets-lb1" ./claim.sh; cat .env`, "=tandem-lab\n", false},
+		{`PROJECT=tandem-lab CONTAINERS="lb1|compose.yaml|/moved" ./compose.sh down`, "/moved, which is gone", true},
 		{`PROJECT=docker CONTAINERS=$both ./compose.sh down`, "docker rm -f lb1 &&", true},
 		{`PROJECT=docker CONTAINERS="lb1|traefik.yaml|$PWD" ./compose.sh down`, "works on tandem-lab.", false},
 		{`PROJECT=tandem-lab CONTAINERS=$shop ./compose.sh down`, "  db\n", true},
