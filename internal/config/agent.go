@@ -8,6 +8,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"net/netip"
 	"os"
@@ -238,7 +239,11 @@ func (c *agentChecker) load(path string, f AgentFlags) (*Agent, error) {
 	}
 	data, err := readConfig(path)
 	if err != nil {
-		return nil, Errors{{File: path, Msg: "cannot read the agent's configuration: " + withoutPath(err).Error(), Remedy: deniedRemedy(err)}}
+		remedy := deniedRemedy(err)
+		if errors.Is(err, fs.ErrNotExist) {
+			remedy = "check the name; 'sudo tandem init --invite --app-port PORT' on a balancer prints the command that writes it"
+		}
+		return nil, Errors{{File: path, Msg: "cannot read the agent's configuration: " + withoutPath(err).Error(), Remedy: remedy}}
 	}
 	c.dir = filepath.Dir(path)
 	return c.parse(path, data, f)

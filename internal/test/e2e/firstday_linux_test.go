@@ -60,23 +60,26 @@ func TestInitAppliesNoNewSetupToARunningPair(t *testing.T) {
 	p := newApplyPair(newSite(t))
 	p.ready()
 	p.must(os.Remove(p.file("lb1")))
-	output := filepath.Join(t.TempDir(), "output")
-	p.typedInShell("lb1", fmt.Sprintf(`(%s init --dir %s; echo "exit code $?") > %s 2>&1 &`,
-		os.Getenv(binaryVar), p.dirs["lb1"], output))
-	untilItPrints := func(pattern string) (found string) {
-		p.until("init prints "+pattern, func() (bool, string) {
-			said, _ := os.ReadFile(output)
-			found = string(regexp.MustCompile(pattern).Find(said))
-			return found != "", string(said)
-		})
-		return found
+	invite := func(flags, joiner, want string) {
+		output := filepath.Join(t.TempDir(), "output")
+		p.typedInShell("lb1", fmt.Sprintf(`(%s init %s --dir %s; echo "exit code $?") > %s 2>&1 &`,
+			os.Getenv(binaryVar), flags, p.dirs["lb1"], output))
+		untilItPrints := func(pattern string) (found string) {
+			p.until("init prints "+pattern, func() (bool, string) {
+				said, _ := os.ReadFile(output)
+				found = string(regexp.MustCompile(pattern).Find(said))
+				return found != "", string(said)
+			})
+			return found
+		}
+		p.typedInShell(joiner, untilItPrints(`echo tandem-\S+ \| `)+os.Getenv(binaryVar)+" init --join --dir "+t.TempDir())
+		if said := untilItPrints(`(?s).*exit code \d`); !regexp.MustCompile(want).MatchString(said) {
+			t.Errorf("want a warning, and no apply between the invitation and the next steps:\n%s", said)
+		}
 	}
-	p.typedInShell("web2", untilItPrints(`echo tandem-\S+ \| `)+os.Getenv(binaryVar)+" init --join --dir "+t.TempDir())
-	said := untilItPrints(`(?s).*exit code \d`)
-	t.Log(said)
-	if !regexp.MustCompile(`(?s)still runs.*has got the files\.\s+Next:.*exit code 0`).MatchString(said) {
-		t.Error("want a warning, and no apply between the invitation and the next steps")
-	}
+	invite("", "web2", `(?s)still runs.*has got the files\.\s+Next:.*exit code 0`)
+	p.statusSays("lb1 has changes on disk")
+	invite("--invite", "web1", `(?s)has got the files\.\s+The balancers that run were not told.*exit code 0`)
 }
 
 func TestInitListsBridgesOfContainersLast(t *testing.T) {

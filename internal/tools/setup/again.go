@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply"
 )
@@ -51,7 +52,8 @@ func (s *Setup) howToStartOver(running bool, files []string) string {
 	}
 	var steps []string
 	if running {
-		steps = append(steps, "sudo systemctl stop tandem    # on each balancer that starts over; it then serves no clients")
+		steps = append(steps,
+			"sudo systemctl stop tandem    # on every balancer, or the old settings come back; no client is served then")
 	}
 	if len(files) > 0 {
 		remove := "sudo rm -r"
@@ -69,10 +71,19 @@ func (s *Setup) isInUse(ctx context.Context) bool {
 	if cfg, err := config.Load(s.path(configName)); err == nil {
 		socket = cfg.Control.Socket
 	}
+	file := fileInUse(ctx, socket)
+	return file != nil && file.Path == config.Resolve(s.path(configName), configName)
+}
+
+// fileInUse returns what the balancer on this host knows of its configuration file, or nil if none runs.
+func fileInUse(ctx context.Context, socket string) *status.File {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	st, err := api.NewClient(socket).Status(ctx)
-	return err == nil && st.Config.File != nil && st.Config.File.Path == config.Resolve(s.path(configName), configName)
+	if err != nil {
+		return nil
+	}
+	return st.Config.File
 }
 
 func exists(path string) bool {

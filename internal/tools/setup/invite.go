@@ -65,8 +65,15 @@ func (s *Setup) inviteBalancer(ctx context.Context, cfg *config.Config) error {
 	if err := atRest(ctx, cfg); err != nil {
 		return err
 	}
+	file := fileInUse(ctx, cfg.Control.Socket)
 	if joined, err := s.await(ctx, cfg, s.filesFor); !joined || s.startsOver {
 		return err
+	}
+	if file != nil && len(file.Changed) > 0 { // it may be a new setup, which the running site would roll back
+		s.printf("The balancers that run were not told of the new one, since %s has changes that are not in effect.\n"+
+			"To put all into effect, run 'sudo tandem apply'. To start over, do this first:\n  %s",
+			configName, s.howToStartOver(true, nil))
+		return nil
 	}
 	return s.announce(ctx, cfg)
 }
