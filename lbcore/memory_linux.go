@@ -77,13 +77,12 @@ func (e *engine) connectWindow() int {
 	return budget.MaxAhead
 }
 
-// spool returns how much of the rest of a response may be spooled now. own is the spool that it has so far.
-func (e *engine) spool(rest int64, own int) int {
-	others := e.spooled.Load() - int64(own)
+// spool returns how much of the rest of a response may be spooled now.
+func (e *engine) spool(rest int64) int {
 	if s := e.memory.last.Load(); s != nil {
-		return budget.Budget(s.Budget).Spool(s.Used, others, rest)
+		return budget.Budget(s.Budget).Spool(s.Used, e.spooled.Load(), rest)
 	}
-	return assumedBudget.Spool(0, others, rest)
+	return assumedBudget.Spool(0, e.spooled.Load(), rest)
 }
 
 // refuse reports whether a new connection must be refused, and counts it.

@@ -15,8 +15,9 @@ type readAhead struct {
 	pace  budget.Pace
 	spool int // see budget.Budget.Spool
 
-	live  bool // the head announces a live stream
-	burst budget.Burst
+	live   bool // the head announces a live stream
+	burst  budget.Burst
+	unsent int // the part of the spool that may wait in the receiver's socket; the rest waits in the sender's
 
 	// As of the end of the last turn:
 	moved   uint64
@@ -57,10 +58,10 @@ func (r *relay) readLimit(w *worker, moved uint64, sender, receiver int) int {
 		t.Rest = r.body.Rest()
 		buffer, isTCP := loop.ReceiveBufferOf(sender)
 		if window := r.pace.Update(t, buffer.RTT); isTCP {
-			buffer.Fit(window, r.spool)
+			buffer.Fit(window, r.spool-r.unsent)
 		}
 		if receiver != noSocket {
-			loop.LimitUnsent(receiver, r.pace.Ahead(t.Share))
+			loop.LimitUnsent(receiver, max(r.pace.Ahead(t.Share), r.unsent))
 		}
 	}
 	return r.pace.Ahead(t.Share)
@@ -78,31 +79,38 @@ func (x *exchange) endTurn() {
 	x.toBackend.endTurn(x.w, x.rec.in, x.up != nil && x.upstreamPending())
 }
 
-// spoolResponse makes room in the backend's socket for what the client does not take yet.
+// spoolResponse makes room for what the client does not take yet.
 func (x *exchange) spoolResponse() {
 	r, sender := &x.toClient, x.up.ownSocket()
 	mayBeLive := r.live || x.tunnel.open
 	bursts := mayBeLive && r.burst.Lasts(x.w.Now(), x.up.readable)
-	switch {
-	case !r.waiting || !r.pace.Large() || r.done:
-	case bursts:
-		r.growSpool(x.w, sender, budget.BurstRest(loop.Buffered(sender)))
-	case !mayBeLive && r.spool == 0:
-		r.growSpool(x.w, sender, cmp.Or(r.body.Rest(), budget.UnknownRest))
+	if !r.waiting || !r.pace.Large() || r.done || sender == noSocket {
+		return
+	}
+	had := r.spool - r.unsent
+	if r.spool == 0 {
+		r.spool = x.w.engine.spool(cmp.Or(r.body.Rest(), budget.UnknownRest))
+		x.w.engine.spooled.Add(int64(r.spool)) // the relay is busy
+		if mayBeLive {
+			r.unsent = r.spool
+			x.limitUnsent()
+		}
+	}
+	if bursts && r.unsent > 0 {
+		r.unsent = min(r.unsent, max(r.spool-budget.BurstRoom(loop.Buffered(sender)), 0))
+	}
+	if room := r.spool - r.unsent; room > had {
+		if buffer, isTCP := loop.ReceiveBufferOf(sender); isTCP {
+			buffer.Fit(0, room)
+			loop.OfferWindow(sender)
+		}
 	}
 }
 
-// growSpool fits the spool to the bytes that are expected. The relay must be busy.
-func (r *readAhead) growSpool(w *worker, sender int, rest int64) {
-	spool := w.engine.spool(rest, r.spool)
-	if spool <= r.spool || sender == noSocket {
-		return
-	}
-	w.engine.spooled.Add(int64(spool - r.spool))
-	r.spool = spool
-	if buffer, isTCP := loop.ReceiveBufferOf(sender); isTCP {
-		buffer.Fit(0, spool)
-		loop.OfferWindow(sender)
+// limitUnsent lets the client's socket hold its part of the spool.
+func (x *exchange) limitUnsent() {
+	if client := x.c.ownSocket(); client != noSocket && x.toClient.unsent > 0 {
+		loop.LimitUnsent(client, x.toClient.unsent)
 	}
 }
 

@@ -97,8 +97,8 @@ func TestAResponseIsSpooledAndTheRoomGivenBack(t *testing.T) {
 }
 
 // Without a spool, a slow client holds a sync worker until the app's timeout cuts the response. With one, a live stream
-// lags.
-func TestALiveStreamIsSpooledOnlyAsFarAsItComesInABurst(t *testing.T) {
+// lags. So it waits in the client's socket, which the kernel keeps small on a slow line.
+func TestALiveStreamWaitsInTheBackendsSocketOnlyAsFarAsItComesInABurst(t *testing.T) {
 	const ok = "HTTP/1.1 200 OK\r\n"
 	for _, c := range []struct {
 		name, head string
@@ -131,15 +131,15 @@ func TestALiveStreamIsSpooledOnlyAsFarAsItComesInABurst(t *testing.T) {
 				_, err = app.Write(zeros[:])
 			}
 		}
-		const large = 2 << 20
+		const large = 1 << 20
 		t.Run(c.name+"/at once", func(t *testing.T) {
 			l, app := begin(t)
 			go flood(app)
-			testenv.Until(t, "it is spooled", func() bool { return lbcore.Spooled(l.Proxy) >= large })
+			testenv.Until(t, "it is spooled", func() bool { return lbcore.Unread(l.Proxy) >= large })
 		})
 		t.Run(c.name+"/as it is made", func(t *testing.T) {
 			l, app := begin(t)
-			for lbcore.Spooled(l.Proxy) == 0 {
+			for lbcore.Spooled(l.Proxy) == 0 || lbcore.Unread(l.Proxy) == 0 {
 				app.send(string(zeros[:]))
 				testenv.Until(t, "the picture arrives", app.delivered)
 				lbcore.Settle(l.Proxy)
@@ -148,9 +148,10 @@ func TestALiveStreamIsSpooledOnlyAsFarAsItComesInABurst(t *testing.T) {
 			go flood(app)
 			testenv.Until(t, "the app's own buffer fills", func() bool { return !app.has(unix.POLLOUT) })
 			l.waitStalled()
-			if got := lbcore.Spooled(l.Proxy); got < large != c.mayBeLive {
-				t.Errorf("it has a spool of %d bytes", got)
-			}
+			testenv.Until(t, "it is spooled in the right socket", func() bool {
+				unread := lbcore.Unread(l.Proxy)
+				return lbcore.Buffered(l.Proxy) >= large && unread < large == c.mayBeLive
+			})
 		})
 	}
 }

@@ -16,6 +16,8 @@ type transferKind struct {
 	chunked bool // the size is not announced
 	tcp     bool // the proxy only passes bytes on
 	upload  bool
+	made    bool // the app takes as long to make it as a camera would
+	pauses  bool // the app pauses once, after its first megabyte
 	reused  bool // its connections have carried a download before
 }
 
@@ -30,10 +32,13 @@ var (
 	reusedKind  = transferKind{name: "live-reused", chunked: true, reused: true}
 	tunnelKind  = transferKind{name: "tunnel", chunked: true, tcp: true}
 	passedKind  = transferKind{name: "tunnel-sized", size: 6e6, tcp: true}
+	madeKind    = transferKind{name: "tunnel-made", size: 4e6, tcp: true, made: true}
+	pausedKind  = transferKind{name: "tunnel-paused", size: 5e6, tcp: true, pauses: true}
 	uploadKind  = transferKind{name: "upload", size: longBody, upload: true}
 
 	allKinds = []transferKind{
-		shortKind, sizedKind, longKind, chunkedKind, liveKind, reusedKind, tunnelKind, passedKind, uploadKind,
+		shortKind, sizedKind, longKind, chunkedKind, liveKind, reusedKind,
+		tunnelKind, passedKind, madeKind, pausedKind, uploadKind,
 	}
 	bulkKinds = []transferKind{shortKind, sizedKind, chunkedKind, uploadKind}
 )

@@ -21,6 +21,7 @@ const (
 	pictureInterval = 20 * time.Millisecond
 	// cameraBuffer is small, or the camera itself would cause most of the lag.
 	cameraBuffer = 32 << 10
+	appPause     = 500 * time.Millisecond
 	// earlierBody is the download before a kind that is reused.
 	earlierBody = 600_000
 )
@@ -89,9 +90,13 @@ func (t *transferTrial) send(w io.Writer) {
 	t.locked(func() { t.senders = append(t.senders, s) })
 	defer t.locked(func() { s.done = true })
 	block, pictures := make([]byte, blockSize), time.Tick(pictureInterval)
-	for range cmp.Or(t.kind.size, longBody) / blockSize {
-		if t.kind.size == 0 {
+	for i := range cmp.Or(t.kind.size, longBody) / blockSize {
+		switch {
+		case t.kind.size == 0, t.kind.made:
 			<-pictures
+		case t.kind.pauses && i == 1e6/blockSize:
+			time.Sleep(appPause)
+			t.locked(func() { s.wrote = time.Now() }) // it was no write
 		}
 		binary.BigEndian.PutUint64(block, uint64(time.Now().UnixNano()))
 		if _, err := w.Write(block); err != nil {

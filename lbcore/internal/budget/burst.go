@@ -2,12 +2,18 @@ package budget
 
 import "time"
 
-// A spool only delays a live stream. But what looks like one, such as a tunnel, may as well carry a download. That is
-// ready, and so arrives in a burst, whereas a stream arrives as it is made. So such a spool grows only with what the
-// backend delivers in the first moment of a backlog.
+// A spool only delays a live stream. But what looks like one, such as a tunnel, may as well carry a download, which its
+// app may cut if the client holds it up. So the two are told apart as far as that is possible, and as the kernel does it
+// for other proxies:
+//
+//   - A download that is ready arrives in a burst, whereas a stream arrives as it is made. So the spool moves to the
+//     backend's socket as far as the backend fills that in the first moment of a backlog.
+//   - The rest may wait in the client's socket. The kernel keeps that small on a slow line, where the lag would be long.
 const (
 	burstTime = 250 * time.Millisecond
 	burstStep = 128 << 10
+	// So much in burstTime is more than a usual stream has. It is a download, even if it then pauses.
+	downloadBurst = 5 * burstStep
 )
 
 // Burst follows the backlog in the socket of a sender. The zero value has seen none.
@@ -26,5 +32,10 @@ func (b *Burst) Lasts(now time.Duration, backlog bool) bool {
 	return now < b.until
 }
 
-// BurstRest stands for the rest of a burst, of which so many bytes wait in the socket.
-func BurstRest(waiting int64) int64 { return (waiting/burstStep + 2) * burstStep }
+// BurstRoom returns the room for a burst, of which so many bytes wait in the socket.
+func BurstRoom(waiting int64) int {
+	if waiting >= downloadBurst {
+		return maxSpool
+	}
+	return int(waiting/burstStep+2) * burstStep
+}

@@ -73,7 +73,7 @@ func (b Budget) Spool(used, spooled, rest int64) int {
 
 // spoolRoom is what all spools may hold. A budget is usually half of the host's memory. From a sixteenth of that memory
 // on, the kernel squeezes the buffers of every TCP socket (net.ipv4.tcp_mem).
-func (b Budget) spoolRoom() int64 { return int64(b) / 32 }
+func (b Budget) spoolRoom() int64 { return int64(b) / 16 }
 
 // powerOfTwo rounds down, so that reads fit the proxy's buffers.
 func powerOfTwo(n int64) int { return 1 << (bits.Len64(uint64(n)) - 1) }

@@ -113,7 +113,7 @@ func TestSlowDownloadsStayBelowTheLimitOfTheKernel(t *testing.T) {
 			if size > 0 {
 				held = min(held, downloads*size)
 			}
-			if held > host/16*3/4 {
+			if held > host/16*4/5 {
 				t.Errorf("%d downloads of %d bytes hold %d of %d MiB", downloads, size, held>>20, host>>20)
 			}
 		}
