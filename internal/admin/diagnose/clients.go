@@ -176,7 +176,7 @@ func (s *service) trouble(c status.Cluster) Trouble {
 
 var causes = map[status.Outcome]string{
 	status.AppError:    "the app responded with a 5xx status",
-	status.BadGateway:  "the app refused the connection, or gave no valid response",
+	status.BadGateway:  "Tandem got no response that it could pass on",
 	status.Timeout:     "the app did not respond in time",
 	status.GaveUp:      "the clients gave up waiting",
 	status.NoBackend:   "no backend was up",

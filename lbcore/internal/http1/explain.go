@@ -105,8 +105,12 @@ func (h *head) after() string {
 	return " after the header " + shown(name)
 }
 
-// largestField returns the name of the longest field line so far, or nil.
+// largestField returns the name of the longest field line so far. It returns nil if the scan has stopped at a line that
+// needs repair, and so has not seen the others.
 func (h *head) largestField() (name []byte) {
+	if h.at < len(h.buf)-len("\r") {
+		return nil
+	}
 	longest := 0
 	if h.refusedIn == stateValue {
 		name, longest = h.buf[h.line:h.mark], h.at-h.line

@@ -37,4 +37,9 @@ func TestARepairHoldsToTheLimitOfTheHead(t *testing.T) {
 	if got := parseResponse(t, in, &Limits{Head: len(in) - 1}, false); got.Reason != "head-too-large" {
 		t.Errorf("beyond the limit: %+v", got)
 	}
+	var r Response
+	_, err := r.Parse([]byte(response("A: b\r\n c\r\nD: "+strings.Repeat("e", DefaultHead))), nil, RequestInfo{})
+	if got := r.Explain(err); got != err.Flaw() {
+		t.Errorf("it blames a header that is not the largest: %s", got)
+	}
 }
