@@ -40,6 +40,7 @@ type Input struct {
 	Stopping      bool
 	Maintenance   bool // it is in maintenance, or hands over in order to go there
 	HasVIPs       bool // the election's claim has put them on the interface
+	CutOff        bool // it has no carrier, or hears no other host
 
 	DampedWait time.Duration // how long a backup waits for a silent active while the network stalls; else 0
 

@@ -16,6 +16,9 @@ import (
 // drops the VIPs soon after (vip.MutedLease).
 const orphanTime = 45 * time.Second
 
+// portDelay is how much later than its neighbour a port of a switch may forward again. Spanning tree takes 30 s.
+const portDelay = 35 * time.Second
+
 // pathWait is how long a table for the election waits until its peer has said where to forward to. The adverts of a
 // keeper that has just started arrive before that message.
 const pathWait = time.Second
@@ -43,6 +46,8 @@ type Planner struct {
 	prepareBy  time.Time         // it waits for the path until then; zero: it does not wait
 	lastActive election.Peer     // the peer that was last heard as the active
 	watch      Watch
+	awaited    Watch         // a host that has not answered since this balancer was cut off; its port may only be late
+	cutOffAt   time.Time     // when Input.CutOff was last set
 	losses     []pendingLoss // at most one for each peer
 
 	drain  drain
@@ -86,6 +91,9 @@ func (p *Planner) HostGone(w Watch) {
 // Plan returns what to do at now. Call it after each event, and several times a second.
 func (p *Planner) Plan(now time.Time, in Input) Output {
 	p.now, p.in, p.out = now, in, Output{}
+	if in.CutOff {
+		p.cutOffAt = now
+	}
 	p.trackPeers()
 	for _, a := range in.Actions {
 		p.handle(a)
@@ -95,6 +103,7 @@ func (p *Planner) Plan(now time.Time, in Input) Output {
 	}
 	p.beginHandover()
 	p.endWatch()
+	p.endWait()
 	p.chooseTable()
 	p.renewTable()
 	p.beginWatch()
@@ -390,10 +399,27 @@ func (p *Planner) endWatch() {
 	}
 }
 
+// endWait gives up the idle connections of a host that has not come back with the network. If it comes back in time,
+// it drains them.
+func (p *Planner) endWait() {
+	switch w := p.awaited; {
+	case w.Node == "":
+	case !p.active(), p.peer(w.Node).Heard.After(w.Since):
+		p.awaited = Watch{}
+	case p.now.Sub(w.Since) > portDelay:
+		p.awaited = Watch{}
+		p.addLoss(Loss{Node: w.Node})
+	}
+}
+
 // lose gives up the connections of a peer.
 func (p *Planner) lose(node string) {
+	if w := p.watch; w.Node == node && p.cutOffAt.After(p.peer(node).Heard) {
+		p.awaited = w
+	} else {
+		p.addLoss(Loss{Node: node})
+	}
 	p.watch = Watch{}
-	p.addLoss(Loss{Node: node})
 	if p.table.several() {
 		p.spread.lost = node
 	}

@@ -139,3 +139,24 @@ func TestADrainWaitsForTheAddressesOfItsKeeper(t *testing.T) {
 		t.Errorf("the election hears %v, and %v is watched", f.out.Events, f.out.Watch)
 	}
 }
+
+// Both balancers were cut off, and the port of this one is the first to forward again.
+func TestIdleClientsWaitForAPortThatMayOnlyBeLate(t *testing.T) {
+	for _, returns := range []bool{true, false} {
+		f := newForwarder()
+		f.input.Election.Peers[0].Silent, f.input.Election.Active, f.input.CutOff = true, "", true
+		f.after(time.Second)
+		f.input.CutOff = false
+		f.takeOver(election.WhyActiveSilent)
+		f.HostGone(f.out.Watch)
+		if f.after(30*time.Second) || len(f.lost) > 0 {
+			t.Fatalf("after 30 s the table is %+v, and %v are lost", f.plan.Table, f.lost)
+		}
+		if returns {
+			f.hear(1, election.Backup)
+		}
+		if f.after(10 * time.Second); (len(f.lost) == 0) != returns {
+			t.Errorf("the host returns: %t, and %v are lost", returns, f.lost)
+		}
+	}
+}

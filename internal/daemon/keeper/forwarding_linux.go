@@ -66,6 +66,7 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 		Config: f.cfg, Election: g.machine.Status(), Actions: f.actions, Device: g.device(), Paths: g.paths(),
 		Excluded: g.readiness.verdict.Excluded, CannotForward: g.lossy(), HasVIPs: g.claimer.Summary().Held,
 		Stopping: l.stopping, Maintenance: !l.maintSince.IsZero() || l.commands.any(forMaintenance),
+		CutOff:     !g.downAt.IsZero() || !g.segment.isolated.IsZero(),
 		BackendsUp: proxy.Backends.Up, Connections: proxy.Connections,
 	}
 	if _, votes := g.machine.Quorum(); !votes { // with voters, no peer takes over unheard

@@ -58,3 +58,28 @@ func TestIdleConnectionsOutlastARebootOfTheSwitch(t *testing.T) {
 		}
 	}
 }
+
+func TestIdleConnectionsWaitForTheLatePortOfTheirBalancer(t *testing.T) {
+	testenv.ForFullCI(t)
+	s := newSite(t)
+	active := s.pair()
+	s.untilLossless(other(active))
+	idle := s.keepAlives(20)
+	for _, c := range idle {
+		s.must(c.Conn.(*net.TCPConn).SetKeepAlive(false)) // a probe would meet the other balancer
+	}
+	for _, lb := range balancers {
+		s.must(s.hosts[lb].PortDown())
+	}
+	time.Sleep(5 * time.Second) // the reboot
+	s.must(s.hosts[other(active)].PortUp())
+	s.untilServedBy("web1", "web2")
+	time.Sleep(10 * time.Second) // the lateness, which is longer than pause_time
+	s.must(s.hosts[active].PortUp())
+	s.untilLossless(active)
+	for _, c := range idle {
+		if _, err := c.get("/"); err != nil {
+			t.Errorf("a connection from before the reboot: got %v, want it kept", err)
+		}
+	}
+}
