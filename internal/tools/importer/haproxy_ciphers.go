@@ -12,9 +12,8 @@ import (
 func suitesOf(list string, among []*tls.CipherSuite) (chosen []*tls.CipherSuite, only bool) {
 	on, banned := map[uint16]bool{}, map[uint16]bool{}
 	only = true
-	for _, item := range strings.FieldsFunc(list, func(r rune) bool { return r == ':' || r == ',' || r == ' ' }) {
-		item, _, _ = strings.Cut(item, "@") // @STRENGTH and @SECLEVEL need no colon before them
-		if item == "" || item[0] == '+' {   // this only changes the order
+	for _, item := range itemsOf(list) {
+		if item[0] == '+' || item[0] == '@' { // these only change the order
 			continue
 		}
 		how := item[0]
@@ -29,6 +28,19 @@ func suitesOf(list string, among []*tls.CipherSuite) (chosen []*tls.CipherSuite,
 		only = only && (exact || how == '!' || how == '-')
 	}
 	return slices.DeleteFunc(slices.Clone(among), func(s *tls.CipherSuite) bool { return !on[s.ID] }), only
+}
+
+// levelBans are what each security level of OpenSSL forbids, of the suites that Tandem has.
+var levelBans = map[string]string{"3": "!kRSA", "4": "!kRSA:!AES128:!SHA1", "5": "!kRSA:!AES128:!SHA1"}
+
+// itemsOf splits a cipher list, in which ! and @ need no separator before them. The security level becomes bans.
+func itemsOf(list string) []string {
+	if at := strings.LastIndex(list, "@SECLEVEL="); at >= 0 {
+		level := list[at+len("@SECLEVEL="):]
+		list += ":" + levelBans[level[:min(1, len(level))]]
+	}
+	list = strings.NewReplacer("!", ":!", "@", ":@").Replace(list)
+	return strings.FieldsFunc(list, func(r rune) bool { return strings.ContainsRune(":,; ", r) })
 }
 
 // olderSuites returns the suites of TLS 1.2 that Tandem offers by default. A frontend has no others.
@@ -49,7 +61,7 @@ func areDefaultSuites(suites []*tls.CipherSuite) bool {
 // suiteGroups are the words of a cipher list, by a part of the names of the suites that they stand for. $ is the end.
 var suiteGroups = map[string]string{
 	"TLS_ECDHE_": "ECDH ECDHE EECDH kECDHE kEECDH", "TLS_RSA_": "RSA kRSA", "_ECDSA_": "ECDSA aECDSA", "_RSA_": "aRSA",
-	"_AES_128_": "AES AES128", "_AES_256_": "AES AES256", "_GCM_": "AESGCM TLSv1.2", "_CHACHA20_": "CHACHA20 TLSv1.2",
+	"_AES_128_": "AES AES128 FIPS", "_AES_256_": "AES AES256 FIPS", "_GCM_": "AESGCM TLSv1.2", "_CHACHA20_": "CHACHA20 TLSv1.2",
 	"_CBC_": "CBC", "_CBC_SHA$": "SHA SHA1", "_CBC_SHA256": "SHA256 TLSv1.2",
 }
 
@@ -121,6 +133,20 @@ func serverSuites(list string) ([]*tls.CipherSuite, lineResult) {
 	v := lineResult{Taken, "pool.tls.ciphers; Tandem chooses their order"}
 	if areDefaultSuites(chosen) {
 		v.note = "it allows the ciphers that a pool offers by default"
+	}
+	has := func(prefix, suffix string) bool {
+		return slices.ContainsFunc(chosen, func(s *tls.CipherSuite) bool {
+			return strings.HasPrefix(s.Name, prefix) && strings.HasSuffix(s.Name, suffix)
+		})
+	}
+	if !only && !has("TLS_ECDHE_RSA_", "") { // the server may well use one of the suites that Tandem lacks
+		chosen = slices.DeleteFunc(poolSuites(), func(s *tls.CipherSuite) bool {
+			return s.Insecure && !slices.ContainsFunc(chosen, func(c *tls.CipherSuite) bool { return c.ID == s.ID })
+		})
+		v.note += ", and also offers its default ones"
+	}
+	if has("TLS_RSA_", "") && has("TLS_ECDHE_", "_CBC_SHA256") {
+		v = lineResult{Changed, v.note + "; it prefers RSA key exchange to ECDHE with CBC and SHA-256"}
 	}
 	if !only {
 		v = lineResult{Changed, v.note + "; a server needs ECDHE or RSA key exchange, with AES-GCM, " +

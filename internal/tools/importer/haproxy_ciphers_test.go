@@ -20,8 +20,9 @@ func TestACipherListChoosesWhatOpenSSLChooses(t *testing.T) {
 		"ECDH+AESGCM:ECDH+CHACHA20:ECDH+AES256:!SHA1:!AESCCM", "kEECDH+AES128:+SHA:@STRENGTH", "TLSv1.2:!aECDSA", "ECDHE:!SHA256:!SHA384:!CBC",
 		"ECDHE-RSA-AES128-SHA256:ECDHE-ECDSA-AES256-SHA", "AES128-GCM-SHA256:DHE-RSA-AES128-GCM-SHA256",
 		"DEFAULT@SECLEVEL=1", "HIGH:!kRSA", "HIGH:!RSA", "HIGH:!aRSA", "ALL:!SHA256", "ALL:!SSLv3", "ALL:!TLSv1", "kRSA+SHA1",
+		"HIGH:!aNULL!kRSA", "HIGH;!kRSA", "HIGH!SHA1", "FIPS", "kEECDH+FIPS:RSA+AES", "DEFAULT@SECLEVEL=3", "@SECLEVEL=4:ALL",
 	} {
-		out, err := exec.Command("openssl", "ciphers", list).Output()
+		out, err := exec.Command("openssl", "ciphers", "-s", "-tls1_2", list).Output()
 		if err != nil {
 			t.Fatal(list, err)
 		}
@@ -32,6 +33,21 @@ func TestACipherListChoosesWhatOpenSSLChooses(t *testing.T) {
 			if want := slices.Contains(strings.Split(strings.TrimSpace(string(out)), ":"), name); got != want || name == "" {
 				t.Errorf("%s: %s is chosen: %v, want %v", list, s.Name, got, want)
 			}
+		}
+	}
+}
+
+func TestAServersListKeepsItsForwardSecrecyOrSaysSo(t *testing.T) {
+	for list, want := range map[string]struct {
+		suites int
+		note   string
+	}{
+		"ECDHE-RSA-AES256-SHA384:AES256-SHA": {len(olderSuites()) + 1, "also offers its default ones"},
+		"ECDHE-RSA-AES128-SHA256:AES128-SHA": {2, "prefers RSA key exchange"},
+		"AES256-SHA":                         {1, "pool.tls.ciphers"},
+	} {
+		if suites, v := serverSuites(list); len(suites) != want.suites || !strings.Contains(v.note, want.note) {
+			t.Errorf("%s: got %d suites and %q, want %d and %q", list, len(suites), v.note, want.suites, want.note)
 		}
 	}
 }

@@ -413,8 +413,9 @@ type serverTLS struct {
 	h2                              bool // alpn contains only h2
 	other                           []unsupported
 
-	ciphers string             // its own list
-	suites  []*tls.CipherSuite // what that list, or the default one, comes to
+	ciphers    string             // its own list
+	suites     []*tls.CipherSuite // what that list, or the default one, comes to
+	maxVersion string             // the last ssl-max-ver
 }
 
 // tlsKeys are the values for [pool.NAME.tls]. The zero value means no TLS.
@@ -455,8 +456,8 @@ func (t *serverTLS) option(word, next string) int {
 			t.other = append(t.other, unsupported{word, newSuitesNote})
 		}
 	case "ssl-min-ver", "ssl-max-ver":
-		if word == "ssl-max-ver" && next != "TLSv1.2" && next != "TLSv1.3" {
-			word += " " + next // with such a version the option is not harmless: the server may have no newer one
+		if word == "ssl-max-ver" {
+			t.maxVersion = next
 		}
 		t.other = append(t.other, unsupported{word, "Tandem uses TLS 1.2 and 1.3, and min_version can raise the minimum"})
 	default:
@@ -469,6 +470,9 @@ func (t *serverTLS) option(word, next string) int {
 // since connections to it would work differently.
 func (t *serverTLS) keys(s *server) (k tlsKeys, why string) {
 	for _, o := range t.other {
+		if o.option == "ssl-max-ver" && t.on && t.maxVersion != "TLSv1.2" && t.maxVersion != "TLSv1.3" {
+			o.option += " " + t.maxVersion // with such a version the option is not harmless: the server may have no newer one
+		}
 		s.lose(o.option, o.option+" is not supported: "+o.instead)
 	}
 	if t.h2 {

@@ -56,7 +56,7 @@ func TestWhatIsLeftOutOfHAProxysFileMustBeAccepted(t *testing.T) {
 		"server b 10.0.0.1:80 #!\nglobal\n stats socket /run/haproxy.sock level admin",
 		"listen s\n bind :81\n default-server ssl verify none\n server a 10.0.0.2:443 ciphers DHE-RSA-AES128-SHA #!\n" +
 			" server b 10.0.0.3:443 ciphers HIGH ssl-max-ver TLSv1.2\n server c 10.0.0.4:443 ciphers PROFILE=SYSTEM\n" +
-			" server d 10.0.0.5:443 ssl-max-ver TLSv1.1 #!\n server e 10.0.0.6:443\nglobal\n ssl-default-server-ciphers HIGH",
+			" server d 10.0.0.5:443 ssl-max-ver TLSv1.1 #!\n server e 10.0.0.6:443 ssl-max-ver TLSv1.1 ssl-max-ver TLSv1.2\nglobal\n ssl-default-server-ciphers HIGH",
 		"balance hash req.cook(S) #!",
 		"bind :443 ssl crt site.pem ca-file ca.pem verify optional crt-ignore-err all #!",
 		"stats enable\n stats scope . #!",
