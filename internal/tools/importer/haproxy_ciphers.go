@@ -139,11 +139,20 @@ func serverSuites(list string) ([]*tls.CipherSuite, lineResult) {
 			return strings.HasPrefix(s.Name, prefix) && strings.HasSuffix(s.Name, suffix)
 		})
 	}
-	if !only && !has("TLS_ECDHE_RSA_", "") { // the server may well use one of the suites that Tandem lacks
-		chosen = slices.DeleteFunc(poolSuites(), func(s *tls.CipherSuite) bool {
-			return s.Insecure && !slices.ContainsFunc(chosen, func(c *tls.CipherSuite) bool { return c.ID == s.ID })
-		})
-		v.note += ", and also offers its default ones"
+	// Where the list has no usable ECDHE for a kind of certificate, the server may use a suite that Tandem lacks.
+	named := len(chosen)
+	allowed, _ := suitesOf("ALL:"+list, olderSuites())
+	kinds := []string{"TLS_ECDHE_RSA_"}
+	if strings.Contains(list, "ECDHE-ECDSA-") {
+		kinds = append(kinds, "TLS_ECDHE_ECDSA_")
+	}
+	for _, kind := range kinds {
+		if !only && !has(kind, "") {
+			chosen = append(chosen, slices.DeleteFunc(slices.Clone(allowed), func(s *tls.CipherSuite) bool { return !strings.HasPrefix(s.Name, kind) })...)
+		}
+	}
+	if len(chosen) > named {
+		v.note += ", and also offers default ones that the list does not ban"
 	}
 	if has("TLS_RSA_", "") && has("TLS_ECDHE_", "_CBC_SHA256") {
 		v = lineResult{Changed, v.note + "; it prefers RSA key exchange to ECDHE with CBC and SHA-256"}

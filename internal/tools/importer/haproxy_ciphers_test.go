@@ -42,9 +42,11 @@ func TestAServersListKeepsItsForwardSecrecyOrSaysSo(t *testing.T) {
 		suites int
 		note   string
 	}{
-		"ECDHE-RSA-AES256-SHA384:AES256-SHA": {len(olderSuites()) + 1, "also offers its default ones"},
-		"ECDHE-RSA-AES128-SHA256:AES128-SHA": {2, "prefers RSA key exchange"},
-		"AES256-SHA":                         {1, "pool.tls.ciphers"},
+		"ECDHE-RSA-AES256-SHA384:AES256-SHA":                    {6, "also offers default ones"},
+		"ECDHE-ECDSA-AES256-SHA384:ECDHE-RSA-AES256-GCM-SHA384": {6, "also offers default ones"},
+		"ECDHE+ECDSA+AESGCM:!SHA1:!aRSA":                        {2, "their order;"},
+		"ECDHE-RSA-AES128-SHA256:AES128-SHA":                    {2, "prefers RSA key exchange"},
+		"AES256-SHA":                                            {1, "pool.tls.ciphers"},
 	} {
 		if suites, v := serverSuites(list); len(suites) != want.suites || !strings.Contains(v.note, want.note) {
 			t.Errorf("%s: got %d suites and %q, want %d and %q", list, len(suites), v.note, want.suites, want.note)
