@@ -38,7 +38,9 @@ type outage struct {
 	// periodic message can shift it by that much.
 	takes  time.Duration
 	mostly string
-	// cycle is the period of the slowest timer that matters. The fault is tried after each advert in that time.
+	// cycle is the period of the slowest timer that matters. The fault is tried after each advert in that time. How the
+	// timers then stand to each other depends on which of a keeper's goroutines has run first at some instant, so with a
+	// cycle the result may differ from takes by the reconcileInterval.
 	cycle time.Duration
 	// fault happens to a pair whose active is lb1, and returns the outage.
 	fault func(s *site) time.Duration
@@ -368,7 +370,7 @@ func TestDocumentedOutages(t *testing.T) {
 				t.Errorf("it takes %v, but %s says %v", worst, document, documented)
 			case worst < documented/2 && o.mostly == "":
 				t.Errorf("it takes only %v, but %s says %v", worst, document, documented)
-			case worst != o.takes:
+			case (worst - o.takes).Abs() > min(o.cycle, reconcileInterval):
 				t.Errorf("it takes %v, want %v; see whether the %v of %s are still right", worst, o.takes, documented, document)
 			}
 		})
