@@ -49,8 +49,6 @@ type clients struct {
 	gone   chan []handover.Flow // a lost peer's connections, which wait for runResets
 	flows  handover.FlowTable   // the peers' connections
 
-	unreached atomic.Bool // no client has answered the last prompts to reconnect
-
 	mu    sync.Mutex        // protects what follows
 	boots map[string]uint64 // the boot ID of each peer in flows; at most peers.Max
 	count status.Tickle

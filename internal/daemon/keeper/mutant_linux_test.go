@@ -79,7 +79,7 @@ var mutants = []struct{ rule, file, old, new, outage string }{
 	{"stalls: a lost carrier is damped", "segment", "if !s.g.downAt.IsZero() {", "if false {", ""},
 	{"stalls: a peer is not told of a rehearsal", "readiness", "Rehearses: rehearses,", "", ""},
 	{"stalls: the election knows no pause_time", "groupconfig", "(c.Cluster), PauseTime: c.Proxy.PauseTime,", "(c.Cluster),", ""},
-	{"stalls: a peer is not told of its lost clients", "readiness", "LastReset: g.reportedReset(),", "", ""},
+	{"stalls: a peer is not told of its lost clients", "readiness", "LastReset: g.lastReset,", "", ""},
 
 	{"unsuited: a peer's host is no matter", "suitability", "g.addUnreachablePeers(why)", "", ""},
 	{"unsuited: no port is probed", "loop", "g.reconcileReach()", "", ""},

@@ -72,7 +72,7 @@ func (l *loop) reconcileReadiness(now time.Time) {
 			Probes: g.whyNoProbes() == "", SharedPort: l.foreignListeners.sharedPort(),
 			NoDefaultRoute: g.returnRoutes.lacks, Misses: g.missedPeers(),
 			WatchesClients: true, Sighting: g.arrivals.sighting, Verdict: g.arrivals.verdict,
-			LastReset: g.reportedReset(), Rehearses: rehearses,
+			LastReset: g.lastReset, Rehearses: rehearses,
 		}
 		due := now.Sub(r.sentAt) >= readinessInterval
 		if due && g == l.groups[0] { // all that is repeated goes out together, and wakes a peer once

@@ -44,15 +44,6 @@ func (g *group) resetLost(out forward.Output) {
 	}
 }
 
-// reportedReset returns the peer whose clients this node has told to reconnect. If none has answered, the way to them may be
-// down. They then still have their connections, and the peer's probes would end them.
-func (g *group) reportedReset() peers.Reset {
-	if g.clients.unreached.Load() {
-		return peers.Reset{}
-	}
-	return g.lastReset
-}
-
 // probeIfReset makes the proxies look for dead connections when a peer reports that it has given up those of this node.
 // Waiting for that report spares the sessions when the whole network is down, and no client can answer a probe.
 func (l *loop) probeIfReset(g *group, before, now peers.Reset) {
@@ -221,7 +212,6 @@ func (c *clients) resetOfPeer(ctx context.Context, flows []handover.Flow) {
 		return
 	}
 	defer answers.Close()
-	c.unreached.Store(true)
 	c.tickleAll(ctx, flows, synOnly)
 	answers.Repeat(ctx, func(missing []handover.Flow) bool {
 		ifi := c.iface.current()
@@ -232,9 +222,7 @@ func (c *clients) resetOfPeer(ctx context.Context, flows []handover.Flow) {
 		_, err := c.tickle(ctx, missing, bothSegments, func() bool { return c.mayTickle(ctx) })
 		return err == nil && len(c.gone) == 0 // the clients of another lost node must not wait
 	})
-	answered := len(flows) - len(answers.Missing())
-	c.unreached.Store(answered == 0 && len(flows) > 0)
-	c.log.Info("answers to the prompt to reconnect", "answered", answered, "of", len(flows))
+	c.log.Info("answers to the prompt to reconnect", "answered", len(flows)-len(answers.Missing()), "of", len(flows))
 }
 
 // tickleAll tickles each client of a lost node once, within the ARP budget, and counts the result.

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 )
 
@@ -20,16 +19,5 @@ func TestResetsThatNeedARPWaitForTheBudget(t *testing.T) {
 	ready, unknown := splitByNeighbour(flows, []netip.Prefix{netip.MustParsePrefix("10.0.0.11/24")}, known)
 	if len(ready) != 12 || len(unknown) != 2 {
 		t.Errorf("a distant, a known and four unknown clients: got %d flows at once and %d clients later, want 12 and 2", len(ready), len(unknown))
-	}
-}
-
-func TestAPeerHearsOfAResetOnlyIfAClientHasAnswered(t *testing.T) {
-	g := someGroup()
-	g.lastReset = peers.Reset{Boot: 1, Count: 1}
-	for _, unreached := range []bool{true, false} {
-		g.clients.unreached.Store(unreached)
-		if got := g.reportedReset(); (got == g.lastReset) == unreached {
-			t.Errorf("no client has answered: %t, and the peer hears %+v", unreached, got)
-		}
 	}
 }
