@@ -38,6 +38,7 @@ const (
 //	head ──request──► busy ──answered──► head
 //	  │                 │──answered, last──► linger ──► closed
 //	  └──refused──► busy┘──101──► tunnel ──both ended──► closed
+//	                                └──backend gone──► cut ──► closed
 //	HTTP/2 ──over──► linger; its streams: head ──► busy ──► closed
 type phase uint8
 
@@ -51,6 +52,7 @@ const (
 	phaseHTTP2                    // its streams are clients of their own
 	phaseLinger                   // answered and shut down; waits for the client's end
 	phaseUpload                   // the same, but the client still sends its last request
+	phaseCut                      // gets a reset when it has received what is under way
 	phaseClosed
 )
 
@@ -163,6 +165,10 @@ func (c *client) run() {
 			more = c.via.h2.pump()
 		case phaseLinger, phaseUpload:
 			more = c.drain()
+		case phaseCut:
+			if more = c.readable; more {
+				_, more = c.receive(c.w.rbuf) // a client may read on only when its own bytes are taken
+			}
 		}
 		more = more && !c.broken && c.phase != phaseClosed
 	}
@@ -370,12 +376,7 @@ func (c *client) abort() {
 
 // close ends everything at once.
 func (c *client) close() {
-	if x := c.x; x != nil {
-		x.log()
-		x.dropUpstream()
-		c.x = nil
-		c.w.freeExchange(x)
-	}
+	c.dropExchange()
 	if c.via.h2 != nil {
 		c.via.h2.end()
 	}
@@ -405,6 +406,16 @@ func (c *client) close() {
 	c.w.conns--
 	c.w.total.Add(-1)
 	c.w.resumeAccepting()
+}
+
+// dropExchange logs and ends the exchange, if there is one.
+func (c *client) dropExchange() {
+	if x := c.x; x != nil {
+		x.log()
+		x.dropUpstream()
+		c.x = nil
+		c.w.freeExchange(x)
+	}
 }
 
 // Expired implements loop.Expirer.

@@ -137,3 +137,33 @@ func (r *reprieve) Expired() {
 		r.arm()
 	}
 }
+
+// A pendingReset takes over the timer of a connection in phaseCut.
+type pendingReset struct {
+	c     *client
+	since time.Duration
+}
+
+// minResetCheck is the shortest time between two looks at such a connection.
+const minResetCheck = 10 * time.Millisecond
+
+// resetAfterDelivery tells the client that its stream was cut. A reset destroys what the kernel still holds for the client,
+// so it waits for as long as the client takes that.
+func (c *client) resetAfterDelivery() {
+	c.dropExchange()
+	c.phase = phaseCut
+	loop.Reset(int(c.fd)) // whatever closes it from now on
+	(&pendingReset{c, c.w.Now()}).Expired()
+}
+
+// Expired implements loop.Expirer.
+func (r *pendingReset) Expired() {
+	c, fd, now := r.c, int(r.c.fd), r.c.w.Now()
+	c.w.Push(fd)
+	if q := loop.SendQueueOf(fd); q.Undelivered > 0 && q.Stalled < c.timeouts().Client {
+		c.w.Wheel.Set(&c.timer, r, now+max(minResetCheck, (now-r.since)/checksPerTimeout))
+		return
+	}
+	c.w.Reset(fd)
+	c.close()
+}

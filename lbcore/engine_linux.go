@@ -32,6 +32,7 @@ type engine struct {
 	piped         atomic.Int64 // bytes that the pipes of all loops can hold
 	busyRelays    atomic.Int64 // of all loops: see readAhead.endTurn
 	spooled       atomic.Int64 // the sum of their spools
+	laggingRelays atomic.Int64 // see readAhead.lags
 	clock         *loop.Clock  // of all loops
 }
 

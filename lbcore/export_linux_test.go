@@ -96,6 +96,8 @@ func Buffered(p *Proxy) int64 { return p.engine.sweep().kernel }
 
 func BusyRelays(p *Proxy) int64 { return p.engine.busyRelays.Load() }
 
+func LaggingRelays(p *Proxy) int64 { return p.engine.laggingRelays.Load() }
+
 func Spooled(p *Proxy) int64 { return p.engine.spooled.Load() }
 
 // Unacknowledged returns the longest time for which, by the kernel's clock, a backend has owed an acknowledgement.

@@ -77,12 +77,24 @@ func (e *engine) connectWindow() int {
 	return budget.MaxAhead
 }
 
-// spool returns how much of the rest of a response may be spooled now.
-func (e *engine) spool(rest int64) int {
+// spoolBudget returns the budget that bounds the spools, and how much of it is used.
+func (e *engine) spoolBudget() (b budget.Budget, used int64) {
 	if s := e.memory.last.Load(); s != nil {
-		return budget.Budget(s.Budget).Spool(s.Used, e.spooled.Load(), rest)
+		return budget.Budget(s.Budget), s.Used
 	}
-	return assumedBudget.Spool(0, e.spooled.Load(), rest)
+	return assumedBudget, 0
+}
+
+// spool returns how much of the rest of a response may be spooled now. own is the spool that it has so far.
+func (e *engine) spool(rest int64, own int) int {
+	b, used := e.spoolBudget()
+	return b.Spool(used, e.spooled.Load()-int64(own), rest)
+}
+
+// lagRoom returns how much of what may be live can now wait for one client.
+func (e *engine) lagRoom() int {
+	b, used := e.spoolBudget()
+	return b.LagRoom(used, e.laggingRelays.Load())
 }
 
 // refuse reports whether a new connection must be refused, and counts it.

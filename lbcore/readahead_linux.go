@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/budget"
+	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
@@ -15,9 +16,9 @@ type readAhead struct {
 	pace  budget.Pace
 	spool int // see budget.Budget.Spool
 
-	live   bool // the head announces a live stream
-	burst  budget.Burst
-	unsent int // the part of the spool that may wait in the receiver's socket; the rest waits in the sender's
+	live  bool // see exchange.treatsAsLive
+	burst budget.Burst
+	lags  bool // it may be live, and its client is behind; counted in engine.laggingRelays
 
 	// As of the end of the last turn:
 	moved   uint64
@@ -58,13 +59,25 @@ func (r *relay) readLimit(w *worker, moved uint64, sender, receiver int) int {
 		t.Rest = r.body.Rest()
 		buffer, isTCP := loop.ReceiveBufferOf(sender)
 		if window := r.pace.Update(t, buffer.RTT); isTCP {
-			buffer.Fit(window, r.spool-r.unsent)
+			buffer.Fit(window, r.spool)
+		}
+		if r.lags && !r.waiting && loop.Buffered(receiver) < budget.MinAhead {
+			r.setLags(w, false)
 		}
 		if receiver != noSocket {
-			loop.LimitUnsent(receiver, max(r.pace.Ahead(t.Share), r.unsent))
+			r.limitUnsent(w, receiver)
 		}
 	}
 	return r.pace.Ahead(t.Share)
+}
+
+// limitUnsent sets how much may wait in the receiver's socket.
+func (r *readAhead) limitUnsent(w *worker, receiver int) {
+	limit := r.pace.Ahead(w.engine.readAheadShare())
+	if r.lags {
+		limit = max(limit, w.engine.lagRoom()-r.spool)
+	}
+	loop.LimitUnsent(receiver, limit)
 }
 
 // readBuffer returns the loop's buffer for a read of at most limit bytes.
@@ -79,6 +92,13 @@ func (x *exchange) endTurn() {
 	x.toBackend.endTurn(x.w, x.rec.in, x.up != nil && x.upstreamPending())
 }
 
+// treatsAsLive reports whether the response does without a whole spool. What may be a download can do so only if the client
+// has a socket of its own, in which it can wait instead.
+func (x *exchange) treatsAsLive() bool {
+	l := x.resp.Liveness()
+	return l == http1.Live || l == http1.MayBeLive && x.c.ownSocket() != noSocket
+}
+
 // spoolResponse makes room for what the client does not take yet.
 func (x *exchange) spoolResponse() {
 	r, sender := &x.toClient, x.up.ownSocket()
@@ -87,31 +107,40 @@ func (x *exchange) spoolResponse() {
 	if !r.waiting || !r.pace.Large() || r.done || sender == noSocket {
 		return
 	}
-	had := r.spool - r.unsent
-	if r.spool == 0 {
-		r.spool = x.w.engine.spool(cmp.Or(r.body.Rest(), budget.UnknownRest))
-		x.w.engine.spooled.Add(int64(r.spool)) // the relay is busy
-		if mayBeLive {
-			r.unsent = r.spool
-			x.limitUnsent()
-		}
+	switch {
+	case bursts:
+		r.growSpool(x.w, sender, budget.BurstRoom(loop.Buffered(sender)))
+	case !mayBeLive && r.spool == 0:
+		r.growSpool(x.w, sender, cmp.Or(r.body.Rest(), budget.UnknownRest))
 	}
-	if bursts && r.unsent > 0 {
-		r.unsent = min(r.unsent, max(r.spool-budget.BurstRoom(loop.Buffered(sender)), 0))
-	}
-	if room := r.spool - r.unsent; room > had {
-		if buffer, isTCP := loop.ReceiveBufferOf(sender); isTCP {
-			buffer.Fit(0, room)
-			loop.OfferWindow(sender)
-		}
+	if client := x.c.ownSocket(); mayBeLive && !r.lags && client != noSocket {
+		r.setLags(x.w, true)
+		r.limitUnsent(x.w, client)
 	}
 }
 
-// limitUnsent lets the client's socket hold its part of the spool.
-func (x *exchange) limitUnsent() {
-	if client := x.c.ownSocket(); client != noSocket && x.toClient.unsent > 0 {
-		loop.LimitUnsent(client, x.toClient.unsent)
+// growSpool fits the spool to the bytes that are expected. The relay must be busy.
+func (r *readAhead) growSpool(w *worker, sender int, rest int64) {
+	spool := w.engine.spool(rest, r.spool)
+	if spool <= r.spool {
+		return
 	}
+	w.engine.spooled.Add(int64(spool - r.spool))
+	r.spool = spool
+	if buffer, isTCP := loop.ReceiveBufferOf(sender); isTCP {
+		buffer.Fit(0, spool)
+		loop.OfferWindow(sender)
+	}
+}
+
+func (r *readAhead) setLags(w *worker, lags bool) {
+	switch {
+	case lags && !r.lags:
+		w.engine.laggingRelays.Add(1)
+	case !lags && r.lags:
+		w.engine.laggingRelays.Add(-1)
+	}
+	r.lags = lags
 }
 
 // endTurn counts a relay as busy while it waits for its receiver or moves data in bulk. So quiet tunnels do not lessen

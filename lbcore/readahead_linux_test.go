@@ -91,7 +91,9 @@ func TestAResponseIsSpooledAndTheRoomGivenBack(t *testing.T) {
 			readSlowly(t, l.Proxy, received, 6<<20)
 			received.Close()
 			upload.Close()
-			testenv.Until(t, "no relay counts as busy", func() bool { return lbcore.BusyRelays(l.Proxy) == 0 && lbcore.Spooled(l.Proxy) == 0 })
+			testenv.Until(t, "no relay counts as busy", func() bool {
+				return lbcore.BusyRelays(l.Proxy) == 0 && lbcore.LaggingRelays(l.Proxy) == 0 && lbcore.Spooled(l.Proxy) == 0
+			})
 		})
 	}
 }
@@ -154,4 +156,55 @@ func TestALiveStreamWaitsInTheBackendsSocketOnlyAsFarAsItComesInABurst(t *testin
 			})
 		})
 	}
+}
+
+// A stream has no socket in which a download could wait instead.
+func TestOverHTTP2OnlyWhatIsSurelyLiveDoesWithoutASpool(t *testing.T) {
+	for mediaType, spooled := range map[string]bool{"video/mp4": true, "multipart/x-mixed-replace": false} {
+		backend, conns := heldBackend(t, "b")
+		l := newTestbed(t, one(backend), withHTTP2)
+		client := h2Client(t)
+		client.Transport.(*http.Transport).HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 64 << 10}
+		go client.Get(l.url("/")) // nobody reads the body
+		app := <-conns
+		app.send("HTTP/1.1 200 OK\r\nContent-Type: " + mediaType + "\r\n\r\n")
+		for lbcore.Spooled(l.Proxy) == 0 {
+			app.send(string(zeros[:]))
+			testenv.Until(t, "the picture arrives", app.delivered)
+			lbcore.Settle(l.Proxy)
+		}
+		if got := lbcore.Spooled(l.Proxy); got >= 1<<20 != spooled {
+			t.Errorf("%s gets a spool of %d bytes", mediaType, got)
+		}
+	}
+}
+
+func TestATunnelThatHasCaughtUpLeavesTheRoomToOthers(t *testing.T) {
+	backend, conns := heldBackend(t, "b")
+	l := newTestbed(t, one(backend), tcpMode)
+	c, app, sent := l.dialAndFallBehind(conns)
+	_, err := io.CopyN(io.Discard, c.r, sent)
+	must(t, err)
+	testenv.Until(t, "the tunnel no longer counts", func() bool {
+		l.advance(time.Second)
+		app.send("x")
+		_, err := c.r.ReadByte()
+		must(t, err)
+		return lbcore.LaggingRelays(l.Proxy) == 0
+	})
+}
+
+// dialAndFallBehind opens a tunnel whose app sends until bytes wait in the socket of the client, which reads nothing.
+func (l *testbed) dialAndFallBehind(conns <-chan *rawConn) (c, app *rawConn, sent int64) {
+	c = l.dial()
+	c.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+	app = <-conns
+	for lbcore.LaggingRelays(l.Proxy) == 0 {
+		app.send(string(zeros[:]))
+		sent += int64(len(zeros))
+		testenv.Until(l.t, "the bytes arrive", app.delivered)
+		lbcore.Settle(l.Proxy)
+	}
+	testenv.Until(l.t, "the kernel has taken all", func() bool { return int64(l.counters().BytesOut) == sent })
+	return c, app, sent
 }

@@ -26,6 +26,7 @@ type relay struct {
 func (r *relay) reset(w *worker) {
 	r.free(w)
 	r.setBusy(w, false)
+	r.setLags(w, false)
 	w.putPipe(r.pipe)
 	if r.filter != nil {
 		r.filter.release()

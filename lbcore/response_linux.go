@@ -139,7 +139,7 @@ func (x *exchange) forwardResponse(data []byte) {
 			x.failed(malformed, err)
 			return
 		}
-		x.toClient.live = x.resp.IsLive()
+		x.toClient.live = x.treatsAsLive()
 		out = x.forwardResponseHead(out)
 		data = data[n:]
 	}

@@ -66,8 +66,8 @@ func (x *exchange) pumpTunnel() bool {
 	case !ok:
 		x.c.count().cut.Add(1)
 		x.rec.setTermination(byServer, inData, "cut")
-		x.w.Reset(int(x.c.fd))
-		x.c.close()
+		x.c.resetAfterDelivery()
+		return true
 	case x.tunnel.clientShut && x.tunnel.clientDone:
 		x.c.close()
 	default:

@@ -6,9 +6,9 @@ import "time"
 // app may cut if the client holds it up. So the two are told apart as far as that is possible, and as the kernel does it
 // for other proxies:
 //
-//   - A download that is ready arrives in a burst, whereas a stream arrives as it is made. So the spool moves to the
-//     backend's socket as far as the backend fills that in the first moment of a backlog.
-//   - The rest may wait in the client's socket. The kernel keeps that small on a slow line, where the lag would be long.
+//   - A download that is ready arrives in a burst, whereas a stream arrives as it is made. So the spool grows only with
+//     what the backend delivers in the first moment of a backlog.
+//   - More may wait in the client's socket. The kernel keeps that small on a slow line, where the lag would be long.
 const (
 	burstTime = 250 * time.Millisecond
 	burstStep = 128 << 10
@@ -33,9 +33,18 @@ func (b *Burst) Lasts(now time.Duration, backlog bool) bool {
 }
 
 // BurstRoom returns the room for a burst, of which so many bytes wait in the socket.
-func BurstRoom(waiting int64) int {
+func BurstRoom(waiting int64) int64 {
 	if waiting >= downloadBurst {
 		return maxSpool
 	}
-	return int(waiting/burstStep+2) * burstStep
+	return (waiting/burstStep + 2) * burstStep
+}
+
+// LagRoom returns how much may wait for each of so many clients that are behind. Their streams may never end, so they share
+// a room of their own, and leave that of the spools to downloads.
+func (b Budget) LagRoom(used, lagging int64) int {
+	if b.Low(used) {
+		return 0
+	}
+	return int(min(b.spoolRoom()/2/max(lagging, 1), b.largestSpool()))
 }

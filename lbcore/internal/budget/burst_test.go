@@ -24,3 +24,16 @@ func TestABurstGetsAllTheRoomOnlyIfNoUsualStreamIsSoFast(t *testing.T) {
 		t.Errorf("a camera gets %d bytes, and a file %d", camera, file)
 	}
 }
+
+func TestClientsThatLagShareOneRoom(t *testing.T) {
+	for _, b := range []Budget{64 << 20, 1 << 30, 8 << 30} {
+		for _, lagging := range []int64{1, 20, 200, 10000} {
+			if room := int64(b.LagRoom(0, lagging)); room == 0 || room > maxSpool || room*lagging > int64(b)/32 {
+				t.Errorf("with %d MiB, each of %d clients gets %d bytes", b>>20, lagging, room)
+			}
+		}
+		if room := b.LagRoom(int64(b), 1); room != 0 {
+			t.Errorf("with no memory left, a client gets %d bytes", room)
+		}
+	}
+}

@@ -64,12 +64,14 @@ func endsSoon(rest int64) bool { return 0 < rest && rest <= longBody }
 // Spool returns how much of a response to take off its backend, however slow the client is, so that a worker of the app
 // is free sooner. rest is what is still to come, and spooled is what the other responses were given.
 func (b Budget) Spool(used, spooled, rest int64) int {
-	wanted := min(rest, max(int64(b)/256, MaxAhead), maxSpool)
+	wanted := min(rest, b.largestSpool())
 	if !endsSoon(rest) || spooled+wanted > b.spoolRoom() || b.Low(used) {
 		return 0
 	}
 	return int(wanted)
 }
+
+func (b Budget) largestSpool() int64 { return min(max(int64(b)/256, MaxAhead), maxSpool) }
 
 // spoolRoom is what all spools may hold. A budget is usually half of the host's memory. From a sixteenth of that memory
 // on, the kernel squeezes the buffers of every TCP socket (net.ipv4.tcp_mem).

@@ -1,21 +1,32 @@
 package http1
 
-import (
-	"bytes"
-	"slices"
+import "bytes"
+
+// A Liveness is what the head of a response tells of when its body is made.
+type Liveness uint8
+
+const (
+	NotLive   Liveness = iota
+	MayBeLive          // video or audio, which may as well be a file that is converted
+	Live               // the pictures of a camera, or events
 )
 
-// liveTypes begin the media types of cameras, radios and event streams.
-var liveTypes = []string{"multipart/x-mixed-replace", "text/event-stream", "video/", "audio/"}
-
-// IsLive reports whether the head announces a live stream: a body of such a type that has no length, and is no download.
-func (r *Response) IsLive() bool {
+// Liveness goes by the media type. A body with a length is not live, and nor is an attachment.
+func (r *Response) Liveness() Liveness {
 	if r.ContentLength >= 0 {
-		return false
+		return NotLive
 	}
-	mediaType := r.Get("content-type")
-	streams := slices.ContainsFunc(liveTypes, func(t string) bool { return beginsWith(mediaType, t) })
-	return streams && !beginsWith(r.Get("content-disposition"), "attachment")
+	var l Liveness
+	switch t := r.Get("content-type"); {
+	case beginsWith(t, "multipart/x-mixed-replace"), beginsWith(t, "text/event-stream"):
+		l = Live
+	case beginsWith(t, "video/"), beginsWith(t, "audio/"):
+		l = MayBeLive
+	}
+	if l == NotLive || beginsWith(r.Get("content-disposition"), "attachment") {
+		return NotLive
+	}
+	return l
 }
 
 // beginsWith ignores the case of letters.
