@@ -16,8 +16,11 @@ import (
 // drops the VIPs soon after (vip.MutedLease).
 const orphanTime = 45 * time.Second
 
-// portDelay is how much later than its neighbour a port of a switch may forward again. Spanning tree takes 30 s.
-const portDelay = 35 * time.Second
+// When a switch reboots, its ports forward again one after the other.
+const (
+	minReboot = 3 * time.Second  // a shorter loss of the network is no such reboot
+	portDelay = 35 * time.Second // how much later than its neighbour a port may be; spanning tree takes 30 s
+)
 
 // pathWait is how long a table for the election waits until its peer has said where to forward to. The adverts of a
 // keeper that has just started arrive before that message.
@@ -46,8 +49,9 @@ type Planner struct {
 	prepareBy  time.Time         // it waits for the path until then; zero: it does not wait
 	lastActive election.Peer     // the peer that was last heard as the active
 	watch      Watch
-	awaited    Watch         // a host that has not answered since this balancer was cut off; its port may only be late
-	cutOffAt   time.Time     // when Input.CutOff was last set
+	awaited    []Watch       // hosts that have not answered since a reboot of the switch; their ports may only be late
+	linkedAt   time.Time     // when Input.CutOff was last false
+	cutOffAt   time.Time     // when it had last been true for minReboot
 	losses     []pendingLoss // at most one for each peer
 
 	drain  drain
@@ -91,7 +95,10 @@ func (p *Planner) HostGone(w Watch) {
 // Plan returns what to do at now. Call it after each event, and several times a second.
 func (p *Planner) Plan(now time.Time, in Input) Output {
 	p.now, p.in, p.out = now, in, Output{}
-	if in.CutOff {
+	switch {
+	case !in.CutOff || p.linkedAt.IsZero():
+		p.linkedAt = now
+	case now.Sub(p.linkedAt) > minReboot:
 		p.cutOffAt = now
 	}
 	p.trackPeers()
@@ -103,7 +110,7 @@ func (p *Planner) Plan(now time.Time, in Input) Output {
 	}
 	p.beginHandover()
 	p.endWatch()
-	p.endWait()
+	p.awaited = slices.DeleteFunc(p.awaited, p.endWait)
 	p.chooseTable()
 	p.renewTable()
 	p.beginWatch()
@@ -399,23 +406,23 @@ func (p *Planner) endWatch() {
 	}
 }
 
-// endWait gives up the idle connections of a host that has not come back with the network. If it comes back in time,
-// it drains them.
-func (p *Planner) endWait() {
-	switch w := p.awaited; {
-	case w.Node == "":
-	case !p.active(), p.peer(w.Node).Heard.After(w.Since):
-		p.awaited = Watch{}
-	case p.now.Sub(w.Since) > portDelay:
-		p.awaited = Watch{}
+// endWait reports whether the wait for a late port is over, and then gives up the connections that cannot go on.
+func (p *Planner) endWait(w Watch) bool {
+	switch peer := p.peer(w.Node); {
+	case peer.Heard.After(w.Since): // it drains its idle ones, unless it has restarted
+		p.addLoss(Loss{Node: w.Node, ExceptBoot: peer.Boot})
+	case !p.active(), p.now.Sub(w.Since) > portDelay:
 		p.addLoss(Loss{Node: w.Node})
+	default:
+		return false
 	}
+	return true
 }
 
 // lose gives up the connections of a peer.
 func (p *Planner) lose(node string) {
 	if w := p.watch; w.Node == node && p.cutOffAt.After(p.peer(node).Heard) {
-		p.awaited = w
+		p.awaited = append(slices.DeleteFunc(p.awaited, func(old Watch) bool { return old.Node == node }), w)
 	} else {
 		p.addLoss(Loss{Node: node})
 	}

@@ -28,9 +28,8 @@ const announceTime = 250 * time.Millisecond
 func (g *group) resetLost(out forward.Output) {
 	for _, lost := range out.Lost {
 		g.activeAdvert.giveUp(lost.Node)
-		if peer, _ := g.readiness.of(lost.Node); peer.Boot != lost.ExceptBoot {
-			g.lastReset = peers.Reset{Boot: peer.Boot, Count: g.lastReset.Count + 1}
-		}
+		peer, _ := g.readiness.of(lost.Node)
+		g.lastReset = peers.Reset{Boot: peer.Boot, Count: g.lastReset.Count + 1}
 		// The queue runs this after a takeover's announcement, so the clients send their answers to this node.
 		g.enqueue(func(context.Context) event { g.clients.resetClientsOf(lost); return nil }, "reset clients")
 	}
