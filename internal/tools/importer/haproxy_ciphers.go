@@ -142,11 +142,7 @@ func serverSuites(list string) ([]*tls.CipherSuite, lineResult) {
 	// Where the list has no usable ECDHE for a kind of certificate, the server may use a suite that Tandem lacks.
 	named := len(chosen)
 	allowed, _ := suitesOf("ALL:"+list, olderSuites())
-	kinds := []string{"TLS_ECDHE_RSA_"}
-	if strings.Contains(list, "ECDHE-ECDSA-") {
-		kinds = append(kinds, "TLS_ECDHE_ECDSA_")
-	}
-	for _, kind := range kinds {
+	for _, kind := range []string{"TLS_ECDHE_RSA_", "TLS_ECDHE_ECDSA_"} {
 		if !only && !has(kind, "") {
 			chosen = append(chosen, slices.DeleteFunc(slices.Clone(allowed), func(s *tls.CipherSuite) bool { return !strings.HasPrefix(s.Name, kind) })...)
 		}

@@ -42,7 +42,8 @@ func TestAServersListKeepsItsForwardSecrecyOrSaysSo(t *testing.T) {
 		suites int
 		note   string
 	}{
-		"ECDHE-RSA-AES256-SHA384:AES256-SHA":                    {6, "also offers default ones"},
+		"ECDHE-RSA-AES256-SHA384:AES256-SHA":                    {11, "also offers default ones"},
+		"ECDHE+aRSA+AESGCM:ECDHE+aECDSA+SHA384":                 {7, "also offers default ones"},
 		"ECDHE-ECDSA-AES256-SHA384:ECDHE-RSA-AES256-GCM-SHA384": {6, "also offers default ones"},
 		"ECDHE+ECDSA+AESGCM:!SHA1:!aRSA":                        {2, "their order;"},
 		"ECDHE-RSA-AES128-SHA256:AES128-SHA":                    {2, "prefers RSA key exchange"},
