@@ -354,7 +354,7 @@ func visible(s string) bool {
 }
 
 // PoolConfig describes a pool; [Pool.Set] gives it its backends. Only Name is required. For production, also set
-// RestartWait and RetryBudget, as the example does.
+// RestartWait and RetryBudget. The tandem command uses 3 s, and a Percent of 20 with a PerSecond of 10.
 type PoolConfig struct {
 	// Name identifies the pool across SetPools.
 	Name string

@@ -16,9 +16,10 @@
 // what is left out first finishes its requests. A backend gets requests after its first good health check.
 //
 // A zero field means its default. But an empty [PoolConfig] neither waits for an app that restarts nor limits its
-// retries by a budget, as the tandem command does. The example of PoolConfig has that command's defaults.
+// retries by a budget, as the tandem command does. PoolConfig names that command's defaults.
 //
-// Ending ctx cuts the open connections. To stop without loss, first do as the example of [Proxy.Drain] does.
+// Ending ctx cuts the open connections. To stop without loss, first call [Proxy.Drain], and wait until the total of
+// [Proxy.Connections] is 0 or your deadline has passed.
 //
 // # Terms
 //

@@ -349,7 +349,8 @@ func (p *Proxy) ProbeClients(addrs ...netip.Addr) { p.engine.probeClients(addrs)
 // the addresses leave this host, since the clients cannot be told afterwards.
 func (p *Proxy) CloseHTTP3(addrs ...netip.Addr) { p.engine.closeHTTP3Clients(addrs) }
 
-// Connections counts the client connections. It does not hold up any request.
+// Connections counts the client connections. It does not hold up any request. Where the client speaks first, as in HTTP,
+// the kernel keeps a silent new connection for a few seconds, during which it does not count.
 func (p *Proxy) Connections() ConnCounts { return p.engine.connections() }
 
 // UncheckedBackend names a backend whose first check is not done, as POOL/ID. It returns "" if there is none. It costs

@@ -4,7 +4,7 @@ import "time"
 
 // RetryBudget bounds how many requests of a pool are sent again, so that retries do not finish off overloaded
 // backends. Over the last ten seconds, these may be Percent of the requests, and PerSecond more for each
-// second.
+// second. Its fields have no defaults, so an empty budget allows no retry.
 type RetryBudget struct {
 	Percent   int // 0 to 100
 	PerSecond int // so that a pool with little to do may retry, too; 0 to 10,000

@@ -25,9 +25,9 @@ type Config struct {
 	// Name of this member, unique in the cluster: 1 to 64 bytes of letters, digits, '.', '_' and '-'.
 	Name string
 
-	// Bind is the address and port to listen on, TCP and UDP. The default is 0.0.0.0:7946, or [::]:7946 (both families)
-	// if the advertised address is IPv6. With port 0 the kernel chooses one. A port without an address uses the default
-	// address.
+	// Bind is the address and port to listen on, TCP and UDP. The zero value means 0.0.0.0:7946, or [::]:7946 (both
+	// families) if the advertised address is IPv6. A port without an address gets that address. For an address with port 0,
+	// the kernel chooses a port.
 	Bind netip.AddrPort
 
 	// AnyPort takes a free port if that of Bind is taken. It is for members that are no seeds.

@@ -27,6 +27,8 @@
 //		}
 //	}
 //
+// For package lbcore, AppID is a backend's ID; copy the app's Addr, Weight and Drain.
+//
 // Several members on one host each need their own Config.Bind.
 //
 // # Terms

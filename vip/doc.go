@@ -18,7 +18,8 @@
 //	err = c.Claim(ctx)         // returns once the first announcement is out
 //	err = c.Release(ctx)
 //
-// To stop in order, call Release, end the context and wait for Run. Then call Unmute, and close muter, wire and link.
+// To stop in order, call Release, end the context and wait for Run. Then call Unmute with a context that has not
+// ended, and close muter, wire and link.
 //
 // The Muter is optional, but without it a killed process keeps its VIPs for two more seconds. A program that runs an
 // election should also use a [Gate], so that it stays silent after a pause until it knows whether a peer has taken over.
