@@ -33,7 +33,7 @@ type transferTrial struct {
 
 	mu       sync.Mutex
 	senders  []*blockSender
-	cut      int
+	cut      []error
 	received int
 	lag      time.Duration
 }
@@ -106,12 +106,12 @@ func (t *transferTrial) send(w io.Writer) {
 	}
 }
 
-// receive reports whether the whole body has come.
-func (t *transferTrial) receive(ctx context.Context, body io.Reader) bool {
+// receive returns an error unless the whole body has come.
+func (t *transferTrial) receive(ctx context.Context, body io.Reader) error {
 	block, due := make([]byte, blockSize), time.Now()
 	for range cmp.Or(t.kind.size, longBody) / blockSize {
 		if _, err := io.ReadFull(body, block); err != nil {
-			return false
+			return err
 		}
 		made := time.Unix(0, int64(binary.BigEndian.Uint64(block)))
 		t.locked(func() { t.received, t.lag = t.received+blockSize, max(t.lag, time.Since(made)) })
@@ -119,15 +119,15 @@ func (t *transferTrial) receive(ctx context.Context, body io.Reader) bool {
 			continue
 		}
 		due = due.Add(blockSize * time.Second / time.Duration(t.path.readRate))
-		if sleep(ctx, time.Until(due)) != nil {
-			return false
+		if err := sleep(ctx, time.Until(due)); err != nil {
+			return err
 		}
 	}
-	return true
+	return nil
 }
 
-// transfer runs one, and reports whether it was whole. An upload never gets that far.
-func (t *transferTrial) transfer(ctx context.Context) bool {
+// transfer runs one, and returns an error unless it was whole. An upload never gets that far.
+func (t *transferTrial) transfer(ctx context.Context) error {
 	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, t.far.url("/transfer"), nil) // the URL is ours
 	if t.kind.upload {
 		body, w := io.Pipe()
@@ -136,9 +136,12 @@ func (t *transferTrial) transfer(ctx context.Context) bool {
 	}
 	resp, err := t.far.client.Do(req)
 	if err != nil {
-		return false
+		return err
 	}
 	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return errors.New(resp.Status)
+	}
 	return t.receive(ctx, resp.Body)
 }
 
@@ -155,8 +158,8 @@ func (t *transferTrial) measure(ctx context.Context, group testenv.MemoryCgroup)
 	var transfers sync.WaitGroup
 	for range t.path.conns {
 		transfers.Go(func() {
-			if !t.transfer(ctx) {
-				t.locked(func() { t.cut++ })
+			if err := t.transfer(ctx); err != nil {
+				t.locked(func() { t.cut = append(t.cut, err) })
 			}
 		})
 	}
@@ -168,9 +171,9 @@ func (t *transferTrial) measure(ctx context.Context, group testenv.MemoryCgroup)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.received == 0 {
-		return got, errors.New("nothing has arrived")
+		return got, errors.Join(errors.New("nothing has arrived"), errors.Join(t.cut...))
 	}
-	got[figureCut], got[figureLag] = float64(t.cut), t.lag.Seconds()
+	got[figureCut], got[figureLag] = float64(len(t.cut)), t.lag.Seconds()
 	got[figureRate] = 8 * float64(t.received) / 1e6 / time.Since(began).Seconds()
 	for _, s := range t.senders {
 		s.advance(time.Now())
