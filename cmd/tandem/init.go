@@ -81,12 +81,24 @@ nothing, and never overwrites existing settings.`,
 	return cmd
 }
 
-// applyInvitation makes the file, which now names a new balancer, the configuration of those that run.
+// applyInvitation makes the file, which now names a new balancer, the configuration of those that run, unless it
+// has other changes.
 func applyInvitation(ctx context.Context, out io.Writer, socket, file string) error {
 	a := applying{clientFlags: clientFlags{socket: socket}, out: out, order: rollout.Order{Note: "init --invite"}}
 	return a.coordinate(ctx, true, func(client *apply.Client, c *rollout.Coordinator) (rollout.Result, error) {
 		if home := config.Resolve(file, filepath.Base(file)); client.File != home {
 			return rollout.Result{}, fmt.Errorf("the balancer on this host uses %s, not %s", client.File, home)
+		}
+		own, err := client.Ledger()
+		if err != nil {
+			return rollout.Result{}, err
+		}
+		inEffect, err := c.Files(own.InEffect)
+		if err != nil {
+			return rollout.Result{}, err
+		}
+		if err := setup.CheckOnlyJoinDiffers(inEffect, client.File); err != nil {
+			return rollout.Result{}, err
 		}
 		return a.file(c, client.File, client.File)
 	})

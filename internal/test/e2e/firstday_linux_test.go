@@ -56,30 +56,66 @@ func TestInitSaysOnceHowToStartOver(t *testing.T) {
 	}
 }
 
+// invite runs init on lb1, calls meanwhile when that waits, and lets a host join. What init says must match want.
+func (p *applyPair) invite(flags, joiner string, meanwhile func(), want string) {
+	p.t.Helper()
+	output := filepath.Join(p.t.TempDir(), "output")
+	p.typedInShell("lb1", fmt.Sprintf(`(%s init %s --dir %s; echo "exit code $?") > %s 2>&1 &`,
+		os.Getenv(binaryVar), flags, p.dirs["lb1"], output))
+	untilItPrints := func(pattern string) (found string) {
+		p.until("init prints "+pattern, func() (bool, string) {
+			said, _ := os.ReadFile(output)
+			found = string(regexp.MustCompile(pattern).Find(said))
+			return found != "", string(said)
+		})
+		return found
+	}
+	token := untilItPrints(`echo tandem-\S+ \| `)
+	meanwhile()
+	p.typedInShell(joiner, token+os.Getenv(binaryVar)+" init --join --dir "+p.t.TempDir())
+	if said := untilItPrints(`(?s).*exit code \d`); !regexp.MustCompile(`(?s)` + want + `.*exit code 0`).MatchString(said) {
+		p.t.Errorf("want %s and the exit code 0, got:\n%s", want, said)
+	}
+}
+
 func TestInitAppliesNoNewSetupToARunningPair(t *testing.T) {
 	p := newApplyPair(newSite(t))
 	p.ready()
 	p.must(os.Remove(p.file("lb1")))
-	invite := func(flags, joiner, want string) {
-		output := filepath.Join(t.TempDir(), "output")
-		p.typedInShell("lb1", fmt.Sprintf(`(%s init %s --dir %s; echo "exit code $?") > %s 2>&1 &`,
-			os.Getenv(binaryVar), flags, p.dirs["lb1"], output))
-		untilItPrints := func(pattern string) (found string) {
-			p.until("init prints "+pattern, func() (bool, string) {
-				said, _ := os.ReadFile(output)
-				found = string(regexp.MustCompile(pattern).Find(said))
-				return found != "", string(said)
-			})
-			return found
-		}
-		p.typedInShell(joiner, untilItPrints(`echo tandem-\S+ \| `)+os.Getenv(binaryVar)+" init --join --dir "+t.TempDir())
-		if said := untilItPrints(`(?s).*exit code \d`); !regexp.MustCompile(want).MatchString(said) {
-			t.Errorf("want a warning, and no apply between the invitation and the next steps:\n%s", said)
-		}
+	p.invite("", "web2", func() {}, `still runs.*has got the files\.\s+Next:`)
+	p.invite("--invite", "web1", func() {}, `has got the files\.\s+tandem.toml has other changes`)
+}
+
+func TestAnInvitationAppliesRenewalsButNoEdits(t *testing.T) {
+	p := newApplyPair(newSite(t))
+	p.ready()
+	p.put(p.dirs["lb1"]+"/gossip.key", key('b'))
+	p.renew("lb1", 1)
+	p.put(p.file("lb1"), p.conf+secureWeb)
+	p.run("lb1", "is in effect", "apply")
+
+	edit := func() { p.put(p.file("lb1"), p.conf+"retries = 1\n"+secureWeb+"\n[node.lb2]\npriority = 7\n") }
+	p.invite("--invite", "web2", edit, `does not apply: node.lb2, pool.web.retries\n[^\n]*'sudo tandem apply'\.\s+Next:`)
+	p.invite("--invite", "web2", func() {}, `has got the files\.\s+Next:`) // it is in the list by now
+
+	p.renew("lb1", 2)
+	undo := func() { p.put(p.file("lb1"), p.conf+secureWeb) }
+	p.statusSays("fullchain.pem")
+	p.invite("--invite", "web1", undo, "is in effect on lb1, lb2")
+	p.bothShow(2)
+}
+
+func TestWithoutApplyAnInvitationAdvisesAReload(t *testing.T) {
+	p := newApplyPair(newSite(t))
+	p.conf = strings.Replace(p.conf, "apply = true", "", 1)
+	for _, lb := range balancers {
+		p.put(p.file(lb), p.conf)
 	}
-	invite("", "web2", `(?s)still runs.*has got the files\.\s+Next:.*exit code 0`)
+	p.ready()
+	p.put(p.dirs["lb1"]+"/gossip.key", key('b'))
+	p.put(p.file("lb1"), p.conf+"retries = 1\n")
 	p.statusSays("lb1 has changes on disk")
-	invite("--invite", "web1", `(?s)has got the files\.\s+The balancers that run were not told.*exit code 0`)
+	p.invite("--invite", "web2", func() {}, "run 'tandem reload'")
 }
 
 func TestInitListsBridgesOfContainersLast(t *testing.T) {

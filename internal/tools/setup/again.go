@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
-	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply"
 )
@@ -71,19 +70,10 @@ func (s *Setup) isInUse(ctx context.Context) bool {
 	if cfg, err := config.Load(s.path(configName)); err == nil {
 		socket = cfg.Control.Socket
 	}
-	file := fileInUse(ctx, socket)
-	return file != nil && file.Path == config.Resolve(s.path(configName), configName)
-}
-
-// fileInUse returns what the balancer on this host knows of its configuration file, or nil if none runs.
-func fileInUse(ctx context.Context, socket string) *status.File {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	st, err := api.NewClient(socket).Status(ctx)
-	if err != nil {
-		return nil
-	}
-	return st.Config.File
+	return err == nil && st.Config.File != nil && st.Config.File.Path == config.Resolve(s.path(configName), configName)
 }
 
 func exists(path string) bool {

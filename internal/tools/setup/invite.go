@@ -9,9 +9,11 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -65,15 +67,8 @@ func (s *Setup) inviteBalancer(ctx context.Context, cfg *config.Config) error {
 	if err := atRest(ctx, cfg); err != nil {
 		return err
 	}
-	file := fileInUse(ctx, cfg.Control.Socket)
 	if joined, err := s.await(ctx, cfg, s.filesFor); !joined || s.startsOver {
 		return err
-	}
-	if file != nil && len(file.Changed) > 0 { // it may be a new setup, which the running site would roll back
-		s.printf("The balancers that run were not told of the new one, since %s has changes that are not in effect.\n"+
-			"To put all into effect, run 'sudo tandem apply'. To start over, do this first:\n  %s",
-			configName, s.howToStartOver(true, nil))
-		return nil
 	}
 	return s.announce(ctx, cfg)
 }
@@ -160,7 +155,7 @@ func (s *Setup) listen(addr netip.Addr) (i *enroll.Invitation, err error) {
 // announce tells the balancers that already run of the new one. was is the configuration without it.
 func (s *Setup) announce(ctx context.Context, was *config.Config) error {
 	cfg, err := config.Load(s.path(configName))
-	if err != nil || len(cfg.Cluster.Join) == len(was.Cluster.Join) {
+	if err != nil || slices.Equal(cfg.Cluster.Join, was.Cluster.Join) {
 		return err
 	}
 	_, down := api.NewClient(cfg.Control.Socket).Status(ctx)
@@ -181,6 +176,55 @@ func (s *Setup) announce(ctx context.Context, was *config.Config) error {
 		s.printf("Copy %s to the other balancers, too, and run 'tandem reload' there.", s.path(configName))
 	}
 	return nil
+}
+
+// CheckOnlyJoinDiffers returns an error if the configuration at path differs from the encoded bundle that is in effect by
+// more than the list of balancers and renewed certificates. The rest may be half an edit, or a whole new setup.
+func CheckOnlyJoinDiffers(inEffect []byte, path string) error {
+	var old config.Bundle
+	if err := json.Unmarshal(inEffect, &old); err != nil {
+		return err
+	}
+	onDisk, _, err := config.Collect(path, path)
+	if err != nil {
+		return err
+	}
+	renewed, _, err := old.Renewed(onDisk, path)
+	if err != nil {
+		return err
+	}
+	was, errWas := renewed.Parse(path)
+	is, errIs := onDisk.Parse(path)
+	if err := cmp.Or(errWas, errIs); err != nil {
+		return err
+	}
+	keys := changedNodes(was, is) // which Diff leaves out
+	for _, c := range config.Diff(was, is) {
+		if c.Key != "cluster.join" {
+			keys = append(keys, c.Key)
+		}
+	}
+	const shown = 5
+	if len(keys) > shown {
+		keys = append(keys[:shown], "…")
+	}
+	if len(keys) > 0 {
+		return fmt.Errorf("%s has other changes, which an invitation does not apply: %s", configName, strings.Join(keys, ", "))
+	}
+	return nil
+}
+
+// changedNodes returns the keys of the [node.NAME] tables that differ.
+func changedNodes(was, is *config.Config) (keys []string) {
+	for _, cfg := range []*config.Config{was, is} {
+		for name := range cfg.Nodes {
+			if !reflect.DeepEqual(was.Nodes[name], is.Nodes[name]) {
+				keys = append(keys, "node."+name)
+			}
+		}
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys)
 }
 
 // seeds matches the list of balancers in the configuration, as written by init.

@@ -42,6 +42,7 @@ type Setup struct {
 	Port           uint16        // at which to wait
 	Out            io.Writer
 	// Apply makes a file the configuration of the running balancers, of which one has that control socket.
+	// It refuses a file that fails [CheckOnlyJoinDiffers].
 	Apply func(ctx context.Context, socket, file string) error
 
 	startsOver bool // the file is new, and must not be applied to the site that still runs with the removed one
