@@ -6,8 +6,8 @@ cd "$(dirname "$0")"
 . ./project.sh
 
 [ "$project" != $unnamed ] || [ -z "$own" ] ||
-	fail "This lab still runs under its old name, '$unnamed', which it shares with any project in a folder of that name." \
-		"End it, and then repeat this command: deploy/docker/compose.sh down --remove-orphans"
+	fail "This lab has containers under its old name, '$unnamed', which it shares with any project in a folder of that name." \
+		"Remove them, and then repeat this command: deploy/docker/compose.sh down --remove-orphans"
 
 subnet=172.30.42.0/24
 taken=$(docker network ls -q | xargs docker network inspect -f '{{.Name}}{{range .IPAM.Config}} {{.Subnet}}{{end}}' |
@@ -32,18 +32,17 @@ for image; do
 	esac
 done
 
-# A site of traefik.yaml that was started without a name has the volume lb1. So has an old lab, but with those for sockets.
-has_volume() { docker volume inspect "${unnamed}_$1" > /dev/null 2>&1; }
-has_unnamed_site() {
-	sort_containers $unnamed
-	case $containers in *traefik.yaml*) ;; *) has_volume lb1 && ! has_volume sockets-lb1 ;; esac
-}
-
-# With this line, a plain 'docker compose' finds the lab, too. But it names the project of every file in this folder, so
-# such a site would no longer find its volumes.
-[ "$project" = tandem-lab ] && ! grep -qs '^COMPOSE_PROJECT_NAME=' .env || exit 0
-if has_unnamed_site; then
-	echo "A site of traefik.yaml uses the project name '$unnamed'. So give a plain 'docker compose' for the lab '-p $project'."
+# With a name in .env, a plain 'docker compose' finds the lab, too. But that names the project of every file in this folder,
+# so a site of traefik.yaml that was started without a name would no longer find its volumes. An old lab has left volumes
+# of the same names, and nothing tells the two apart.
+[ "$project" = tandem-lab ] && [ -z "$name_in_env_file" ] || exit 0
+if docker volume inspect ${unnamed}_lb1 > /dev/null 2>&1; then
+	cat <<- END
+		The volume ${unnamed}_lb1 may hold the state of a site of traefik.yaml, so this folder keeps the project name '$unnamed'.
+		For the lab, use deploy/docker/compose.sh or give Compose '-p $project'. Without that it may hit another project.
+		If you have no such site, an earlier lab has left the volume. Then remove it, and repeat this command:
+		  docker volume rm ${unnamed}_lb1 ${unnamed}_lb2
+	END
 else
 	{ grep -s . .env || true; echo "COMPOSE_PROJECT_NAME=$project"; } > .env.new
 	mv -f .env.new .env # it may be root's, after a run with sudo

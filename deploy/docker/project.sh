@@ -16,7 +16,8 @@ sort_containers() {
 		if [ "$folder" -ef . ] && [ "${files#*compose.yaml}" != "$files" ]; then
 			own="$own $container"
 		else
-			foreign="$foreign $container" foreign_folder=$folder
+			files=${files%%,*}
+			foreign="$foreign $container" foreign_folder=$folder foreign_file=${files##*/}
 		fi
 	done <<- END
 		$containers
@@ -25,11 +26,22 @@ sort_containers() {
 
 is_own() { case "$own " in *" $1 "*) ;; *) return 1 ;; esac; }
 
+# is_gone FOLDER fails if it exists, or might: a folder that this user cannot enter hides what is below it.
+is_gone() {
+	above=$1
+	until [ -e "$above" ] || [ -L "$above" ]; do above=$(dirname "$above"); done
+	[ "$above" != "$1" ] && [ -x "$above" ]
+}
+
+# Compose shortens a name in the same way. That also removes quotes and spaces.
+shorten() { tr '[:upper:]' '[:lower:]' | tr -cd 'a-z0-9_-'; }
+
+name_in_env_file=$(grep -Es '^[[:space:]]*(export[[:space:]]+)?COMPOSE_PROJECT_NAME[[:space:]]*=' .env |
+	tail -n 1 | sed 's/^[^=]*=//; s/[[:space:]]#.*//' | shorten)
+
 # Without a name Compose takes that of the folder, and so did the lab up to version 1.5.
 unnamed=docker
-project=${COMPOSE_PROJECT_NAME:-$(grep -s '^COMPOSE_PROJECT_NAME=' .env | tail -n 1 | cut -d = -f 2)}
-# Compose shortens a name in the same way.
-project=$(printf %s "$project" | tr '[:upper:]' '[:lower:]' | tr -cd 'a-z0-9_-')
+project=$(printf %s "${COMPOSE_PROJECT_NAME:-$name_in_env_file}" | shorten)
 if [ -z "$project" ]; then
 	sort_containers $unnamed
 	if [ -n "$own" ]; then project=$unnamed; else project=tandem-lab; fi
@@ -38,11 +50,15 @@ export COMPOSE_PROJECT_NAME="$project"
 
 sort_containers "$project"
 if [ -n "$foreign" ]; then
-	echo "Nothing was changed: the Compose project '$project' has containers that are not from $PWD/compose.yaml:" >&2
-	[ -n "$own" ] || [ -d "${foreign_folder:-.}" ] || fail " $foreign" \
-		"They come from $foreign_folder, which is gone. If you have moved this clone, remove them: docker rm -f$foreign"
-	[ -n "$own" ] || fail " $foreign" "They come from ${foreign_folder:-another folder}." \
-		"If they are the lab of another clone, end that. Otherwise set COMPOSE_PROJECT_NAME to a name that is free."
-	fail " $foreign" "This lab still runs under that name, too. Remove only the lab, and then start it again:" \
+	printf '%s\n' "Nothing was changed: the Compose project '$project' has containers that are not from $PWD/compose.yaml:" \
+		" $foreign" >&2
+	[ -z "$own" ] || fail "This lab has containers under that name, too. Remove only the lab, and then start it again:" \
 		"  docker rm -f$own && docker network rm ${project}_site"
+	if [ -n "$foreign_folder" ]; then
+		! is_gone "$foreign_folder" ||
+			fail "They come from $foreign_folder, which is gone. If you have moved this clone, remove them: docker rm -f$foreign"
+		echo "They come from $foreign_folder/$foreign_file." >&2
+		[ "$foreign_file" != compose.yaml ] || echo "If that is the lab of another clone, you can end it there." >&2
+	fi
+	fail "To leave them as they are, set COMPOSE_PROJECT_NAME to a name that is free."
 fi
