@@ -16,8 +16,8 @@ sort_containers() {
 		if [ "$folder" -ef . ] && [ "${files#*compose.yaml}" != "$files" ]; then
 			own="$own $container"
 		else
-			files=${files%%,*}
-			foreign="$foreign $container" foreign_folder=$folder foreign_file=${files##*/}
+			foreign="$foreign $container" foreign_folder=$folder foreign_file=${files%%,*}
+			case $foreign_file in /*) ;; *) foreign_file=$folder/$foreign_file ;; esac
 		fi
 	done <<- END
 		$containers
@@ -57,8 +57,8 @@ if [ -n "$foreign" ]; then
 	if [ -n "$foreign_folder" ]; then
 		! is_gone "$foreign_folder" ||
 			fail "They come from $foreign_folder, which is gone. If you have moved this clone, remove them: docker rm -f$foreign"
-		echo "They come from $foreign_folder/$foreign_file." >&2
-		[ "$foreign_file" != compose.yaml ] || echo "If that is the lab of another clone, you can end it there." >&2
+		echo "They come from $foreign_file." >&2
+		[ "${foreign_file##*/}" != compose.yaml ] || echo "If that is the lab of another clone, you can end it there." >&2
 	fi
 	fail "To leave them as they are, set COMPOSE_PROJECT_NAME to a name that is free."
 fi

@@ -58,7 +58,8 @@ func (s *Setup) Invite(ctx context.Context) error {
 func gossipKeyInUse(ctx context.Context, cfg *config.Config) error {
 	st, err := api.NewClient(cfg.Control.Socket).Status(ctx)
 	if keys := st.Gossip.Keys; err == nil && apply.IsOldGossipFile(keys, cfg.Cluster.GossipKeys) {
-		return fmt.Errorf("the gossip key is being replaced, and the new machine would get the old one; first put the key %s into %s", keys.InUse[0], gossipName)
+		return fmt.Errorf("the gossip key is being replaced, and the new machine would get the old one; "+
+			"first put the key %s into %s, and apply or reload that", keys.InUse[0], gossipName)
 	}
 	return nil
 }
