@@ -166,9 +166,7 @@ func (c *client) run() {
 		case phaseLinger, phaseUpload:
 			more = c.drain()
 		case phaseCut:
-			if more = c.readable; more {
-				_, more = c.receive(c.w.rbuf) // a client may read on only when its own bytes are taken
-			}
+			more = c.drainBeforeReset()
 		}
 		more = more && !c.broken && c.phase != phaseClosed
 	}

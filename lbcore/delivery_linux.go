@@ -144,8 +144,13 @@ type pendingReset struct {
 	since time.Duration
 }
 
-// minResetCheck is the shortest time between two looks at such a connection.
-const minResetCheck = 10 * time.Millisecond
+const (
+	// minResetCheck is the shortest time between two looks at such a connection.
+	minResetCheck = 10 * time.Millisecond
+	// cutKiB is how much its client may still send. That is enough for some pings. One that sends more must learn at once
+	// that nobody gets its bytes.
+	cutKiB = 16
+)
 
 // resetAfterDelivery tells the client that its stream was cut. A reset destroys what the kernel still holds for the client,
 // so it waits for as long as the client takes that.
@@ -160,10 +165,26 @@ func (c *client) resetAfterDelivery() {
 func (r *pendingReset) Expired() {
 	c, fd, now := r.c, int(r.c.fd), r.c.w.Now()
 	c.w.Push(fd)
-	if q := loop.SendQueueOf(fd); q.Undelivered > 0 && q.Stalled < c.timeouts().Client {
+	if q := loop.SendQueueOf(fd); q.Undelivered > 0 && q.Stalled < c.timeouts().Tunnel {
 		c.w.Wheel.Set(&c.timer, r, now+max(minResetCheck, (now-r.since)/checksPerTimeout))
 		return
 	}
-	c.w.Reset(fd)
+	c.resetNow()
+}
+
+// drainBeforeReset reads and drops what a client sends in phaseCut.
+func (c *client) drainBeforeReset() bool {
+	if !c.readable {
+		return false
+	}
+	n, ok := c.receive(c.w.rbuf)
+	if c.drained += uint16((n + 1023) >> 10); c.drained > cutKiB {
+		c.resetNow()
+	}
+	return ok
+}
+
+func (c *client) resetNow() {
+	c.w.Reset(int(c.fd))
 	c.close()
 }

@@ -32,7 +32,7 @@ type engine struct {
 	piped         atomic.Int64 // bytes that the pipes of all loops can hold
 	busyRelays    atomic.Int64 // of all loops: see readAhead.endTurn
 	spooled       atomic.Int64 // the sum of their spools
-	laggingRelays atomic.Int64 // see readAhead.lags
+	laggingRelays atomic.Int64 // of all loops; see lagging
 	clock         *loop.Clock  // of all loops
 }
 
@@ -231,6 +231,7 @@ type worker struct {
 	draining                 *atomic.Pointer[[]netip.Addr] // the proxy's
 	usualKeepalives          map[*client]loop.Keepalive    // what the clients that drain had before
 	probing                  *probing                      // nil unless Proxy.ProbeClients is in force
+	lagging                  lagging                       // relays whose clients are behind
 	total, inFlight, tunnels atomic.Int64                  // client connections: see ConnCounts
 
 	rbuf, wbuf []byte

@@ -18,7 +18,7 @@ type readAhead struct {
 
 	live  bool // see exchange.treatsAsLive
 	burst budget.Burst
-	lags  bool // it may be live, and its client is behind; counted in engine.laggingRelays
+	lags  bool // it may be live, and its client is behind; see lagging
 
 	// As of the end of the last turn:
 	moved   uint64
@@ -60,9 +60,6 @@ func (r *relay) readLimit(w *worker, moved uint64, sender, receiver int) int {
 		buffer, isTCP := loop.ReceiveBufferOf(sender)
 		if window := r.pace.Update(t, buffer.RTT); isTCP {
 			buffer.Fit(window, r.spool)
-		}
-		if r.lags && !r.waiting && loop.Buffered(receiver) < budget.MinAhead {
-			r.setLags(w, false)
 		}
 		if receiver != noSocket {
 			r.limitUnsent(w, receiver)
@@ -114,7 +111,7 @@ func (x *exchange) spoolResponse() {
 		r.growSpool(x.w, sender, cmp.Or(r.body.Rest(), budget.UnknownRest))
 	}
 	if client := x.c.ownSocket(); mayBeLive && !r.lags && client != noSocket {
-		r.setLags(x.w, true)
+		x.w.lagging.add(x.w, &r.readAhead, client)
 		r.limitUnsent(x.w, client)
 	}
 }
@@ -131,16 +128,6 @@ func (r *readAhead) growSpool(w *worker, sender int, rest int64) {
 		buffer.Fit(0, spool)
 		loop.OfferWindow(sender)
 	}
-}
-
-func (r *readAhead) setLags(w *worker, lags bool) {
-	switch {
-	case lags && !r.lags:
-		w.engine.laggingRelays.Add(1)
-	case !lags && r.lags:
-		w.engine.laggingRelays.Add(-1)
-	}
-	r.lags = lags
 }
 
 // endTurn counts a relay as busy while it waits for its receiver or moves data in bulk. So quiet tunnels do not lessen

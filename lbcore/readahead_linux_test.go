@@ -182,14 +182,11 @@ func TestOverHTTP2OnlyWhatIsSurelyLiveDoesWithoutASpool(t *testing.T) {
 func TestATunnelThatHasCaughtUpLeavesTheRoomToOthers(t *testing.T) {
 	backend, conns := heldBackend(t, "b")
 	l := newTestbed(t, one(backend), tcpMode)
-	c, app, sent := l.dialAndFallBehind(conns)
+	c, _, sent := l.dialAndFallBehind(conns)
 	_, err := io.CopyN(io.Discard, c.r, sent)
 	must(t, err)
 	testenv.Until(t, "the tunnel no longer counts", func() bool {
 		l.advance(time.Second)
-		app.send("x")
-		_, err := c.r.ReadByte()
-		must(t, err)
 		return lbcore.LaggingRelays(l.Proxy) == 0
 	})
 }

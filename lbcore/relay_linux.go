@@ -26,7 +26,9 @@ type relay struct {
 func (r *relay) reset(w *worker) {
 	r.free(w)
 	r.setBusy(w, false)
-	r.setLags(w, false)
+	if r.lags {
+		w.lagging.remove(&r.readAhead)
+	}
 	w.putPipe(r.pipe)
 	if r.filter != nil {
 		r.filter.release()

@@ -592,26 +592,33 @@ func TestAResetPassesThroughATCPConnection(t *testing.T) {
 }
 
 func TestAResetWaitsForWhatIsUnderWayToTheClient(t *testing.T) {
-	for _, reads := range []bool{true, false} {
-		backend, conns := heldBackend(t, "b")
-		l := newTestbed(t, one(backend), tcpMode, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-			if !reads {
-				f.Timeouts.Client = 100 * time.Millisecond // by the kernel's clock
+	for _, client := range []string{"reads", "stalls", "only writes"} {
+		t.Run(client, func(t *testing.T) {
+			backend, conns := heldBackend(t, "b")
+			l := newTestbed(t, one(backend), tcpMode, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+				f.Timeouts.Client = time.Millisecond // it does not apply to tunnels
+				if client == "stalls" {
+					f.Timeouts.Tunnel = time.Second // by the kernel's clock
+				}
+			})
+			c, app, sent := l.dialAndFallBehind(conns)
+			app.reset()
+			testenv.Until(t, "the tunnel is cut", func() bool { return l.counters().Errors.Cut == 1 })
+			switch client {
+			case "reads":
+				c.send("ping")
+				l.advance(time.Second)
+				if n, err := io.CopyN(io.Discard, c.r, sent); err != nil {
+					t.Fatalf("got %d of %d bytes, and then %v", n, sent, err)
+				}
+			case "only writes":
+				c.send(strings.Repeat("x", 17<<10))
+			}
+			testenv.Until(t, "the connection ends", func() bool { l.advance(time.Second); return c.hungUp() })
+			if _, err := io.Copy(io.Discard, c.r); !errors.Is(err, syscall.ECONNRESET) {
+				t.Errorf("the server's reset reaches the client as %v", err)
 			}
 		})
-		c, app, sent := l.dialAndFallBehind(conns)
-		app.reset()
-		testenv.Until(t, "the tunnel is cut", func() bool { return l.counters().Errors.Cut == 1 })
-		if reads {
-			c.send("ping")
-			if n, err := io.CopyN(io.Discard, c.r, sent); err != nil {
-				t.Fatalf("got %d of %d bytes, and then %v", n, sent, err)
-			}
-		}
-		testenv.Until(t, "the connection ends", func() bool { l.advance(time.Second); return c.hungUp() })
-		if _, err := io.Copy(io.Discard, c.r); !errors.Is(err, syscall.ECONNRESET) {
-			t.Errorf("the server's reset reaches the client as %v", err)
-		}
 	}
 }
 
