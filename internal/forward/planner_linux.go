@@ -16,11 +16,8 @@ import (
 // drops the VIPs soon after (vip.MutedLease).
 const orphanTime = 45 * time.Second
 
-// When a switch reboots, its ports forward again one after the other.
-const (
-	minReboot = 3 * time.Second  // a shorter loss of the network is no such reboot
-	portDelay = 35 * time.Second // how much later than its neighbour a port may be; spanning tree takes 30 s
-)
+// portDelay is how much later than its neighbour a port of a switch may forward again. Spanning tree takes 30 s.
+const portDelay = 35 * time.Second
 
 // pathWait is how long a table for the election waits until its peer has said where to forward to. The adverts of a
 // keeper that has just started arrive before that message.
@@ -49,9 +46,8 @@ type Planner struct {
 	prepareBy  time.Time         // it waits for the path until then; zero: it does not wait
 	lastActive election.Peer     // the peer that was last heard as the active
 	watch      Watch
-	awaited    []Watch       // hosts that have not answered since a reboot of the switch; their ports may only be late
-	linkedAt   time.Time     // when Input.CutOff was last false
-	cutOffAt   time.Time     // when it had last been true for minReboot
+	awaited    []Watch       // hosts that have not answered since this balancer was cut off; their ports may only be late
+	cutOffAt   time.Time     // when Input.CutOff was last set while no host was watched
 	losses     []pendingLoss // at most one for each peer
 
 	drain  drain
@@ -95,10 +91,7 @@ func (p *Planner) HostGone(w Watch) {
 // Plan returns what to do at now. Call it after each event, and several times a second.
 func (p *Planner) Plan(now time.Time, in Input) Output {
 	p.now, p.in, p.out = now, in, Output{}
-	switch {
-	case !in.CutOff || p.linkedAt.IsZero():
-		p.linkedAt = now
-	case now.Sub(p.linkedAt) > minReboot:
+	if in.CutOff && p.watch.Node == "" { // a watched host has fallen silent while this balancer could still hear
 		p.cutOffAt = now
 	}
 	p.trackPeers()
@@ -411,7 +404,7 @@ func (p *Planner) endWait(w Watch) bool {
 	switch peer := p.peer(w.Node); {
 	case peer.Heard.After(w.Since): // it drains its idle ones, unless it has restarted
 		p.addLoss(Loss{Node: w.Node, ExceptBoot: peer.Boot})
-	case !p.active(), p.now.Sub(w.Since) > portDelay:
+	case p.active() && p.now.Sub(w.Since) > portDelay: // only the active can tell the clients
 		p.addLoss(Loss{Node: w.Node})
 	default:
 		return false

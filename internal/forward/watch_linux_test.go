@@ -142,34 +142,47 @@ func TestADrainWaitsForTheAddressesOfItsKeeper(t *testing.T) {
 
 // Both balancers were cut off, and the port of this one is the first to forward again.
 func TestIdleClientsWaitForAPortThatMayOnlyBeLate(t *testing.T) {
-	const reboot = 5 * time.Second
 	for _, c := range []struct {
 		name   string
-		cutOff time.Duration
-		then   func(*forwarder) // 30 s later; nil: the clients must have been told by then
+		then   func(*forwarder) // 30 s later
 		spared bool
 	}{
-		{"a flap of the carrier", 300 * time.Millisecond, nil, false},
-		{"the host stays away", reboot, func(f *forwarder) { f.after(10 * time.Second) }, false},
-		{"the host returns", reboot, func(f *forwarder) { f.hear(1, election.Backup) }, true},
-		{"the host has rebooted", reboot, func(f *forwarder) { f.hear(2, election.Backup) }, false},
-		{"the VIP moves on", reboot, func(f *forwarder) { f.input.Election.State = election.Draining }, false},
+		{"the host stays away", func(f *forwarder) { f.after(10 * time.Second) }, false},
+		{"the host returns", func(f *forwarder) { f.hear(1, election.Backup) }, true},
+		{"the host has rebooted", func(f *forwarder) { f.hear(2, election.Backup) }, false},
+		{"this balancer is cut off again", func(f *forwarder) {
+			f.input.Election.State = election.Fault
+			if f.after(10 * time.Second); len(f.lost) > 0 {
+				t.Errorf("%v are lost while nobody can be told", f.lost)
+			}
+			f.input.Election.State = election.Active
+		}, false},
 	} {
 		f := newForwarder()
 		f.input.Election.Peers[0].Silent, f.input.Election.Active, f.input.CutOff = true, "", true
-		f.after(c.cutOff)
+		f.after(300 * time.Millisecond)
 		f.input.CutOff = false
 		f.takeOver(election.WhyActiveSilent)
 		f.HostGone(f.out.Watch)
-		if f.after(30 * time.Second); c.then != nil {
-			if len(f.lost) > 0 {
-				t.Errorf("%s: %v are lost before the port can be back", c.name, f.lost)
-			}
-			c.then(f)
-			f.after(time.Second)
+		if f.after(30 * time.Second); len(f.lost) > 0 {
+			t.Errorf("%s: %v are lost before the port can be back", c.name, f.lost)
 		}
-		if len(f.lost) != 1 || (f.lost[0].ExceptBoot == 1) != c.spared {
+		c.then(f)
+		if f.after(time.Second); len(f.lost) != 1 || (f.lost[0].ExceptBoot == 1) != c.spared {
 			t.Errorf("%s: got the losses %v, want one that spares the host's connections: %t", c.name, f.lost, c.spared)
 		}
+	}
+}
+
+func TestAFlapAfterATakeoverDelaysNoPrompt(t *testing.T) {
+	f := newForwarder()
+	f.input.Election.Peers[0].Silent, f.input.Election.Active = true, ""
+	f.takeOver(election.WhyActiveSilent)
+	f.input.CutOff = true
+	f.after(300 * time.Millisecond)
+	f.input.CutOff = false
+	f.HostGone(f.out.Watch)
+	if f.after(time.Second); len(f.lost) != 1 {
+		t.Errorf("got the losses %v, want that of the silent host", f.lost)
 	}
 }

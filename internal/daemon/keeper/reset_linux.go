@@ -27,8 +27,10 @@ const announceTime = 250 * time.Millisecond
 // resetLost resets the connections that the forwarding plan has given up.
 func (g *group) resetLost(out forward.Output) {
 	for _, lost := range out.Lost {
-		g.activeAdvert.giveUp(lost.Node)
 		peer, _ := g.readiness.of(lost.Node)
+		if peer.Boot != lost.ExceptBoot {
+			g.activeAdvert.giveUp(lost.Node)
+		}
 		g.lastReset = peers.Reset{Boot: peer.Boot, Count: g.lastReset.Count + 1}
 		// The queue runs this after a takeover's announcement, so the clients send their answers to this node.
 		g.enqueue(func(context.Context) event { g.clients.resetClientsOf(lost); return nil }, "reset clients")
