@@ -147,9 +147,10 @@ type pendingReset struct {
 const (
 	// minResetCheck is the shortest time between two looks at such a connection.
 	minResetCheck = 10 * time.Millisecond
-	// cutKiB is how much its client may still send. That is enough for some pings. One that sends more must learn at once
-	// that nobody gets its bytes.
-	cutKiB = 16
+	// Its client may still send some pings while it reads. If it sends more than cutKiB, or has taken nothing for cutStall,
+	// it must learn at once that nobody gets its bytes.
+	cutKiB   = 16
+	cutStall = 3 * time.Second
 )
 
 // resetAfterDelivery tells the client that its stream was cut. A reset destroys what the kernel still holds for the client,
@@ -178,7 +179,8 @@ func (c *client) drainBeforeReset() bool {
 		return false
 	}
 	n, ok := c.receive(c.w.rbuf)
-	if c.drained += uint16((n + 1023) >> 10); c.drained > cutKiB {
+	c.drained += uint16((n + 1023) >> 10)
+	if ok && (c.drained > cutKiB || loop.SendQueueOf(int(c.fd)).Stalled > cutStall) {
 		c.resetNow()
 	}
 	return ok

@@ -98,6 +98,15 @@ func BusyRelays(p *Proxy) int64 { return p.engine.busyRelays.Load() }
 
 func LaggingRelays(p *Proxy) int64 { return p.engine.laggingRelays.Load() }
 
+// ClientHasStalled reports whether, by the kernel's clock, a client has taken nothing for cutStall.
+func ClientHasStalled(p *Proxy) (yes bool) {
+	eachHandler(p, func(h loop.Handler) {
+		c, ok := h.(*client)
+		yes = yes || ok && loop.SendQueueOf(int(c.fd)).Stalled > cutStall
+	})
+	return yes
+}
+
 func Spooled(p *Proxy) int64 { return p.engine.spooled.Load() }
 
 // Unacknowledged returns the longest time for which, by the kernel's clock, a backend has owed an acknowledgement.

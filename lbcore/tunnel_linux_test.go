@@ -592,8 +592,9 @@ func TestAResetPassesThroughATCPConnection(t *testing.T) {
 }
 
 func TestAResetWaitsForWhatIsUnderWayToTheClient(t *testing.T) {
-	for _, client := range []string{"reads", "stalls", "only writes"} {
+	for _, client := range []string{"reads", "stalls", "writes much", "stalls and writes"} {
 		t.Run(client, func(t *testing.T) {
+			t.Parallel()
 			backend, conns := heldBackend(t, "b")
 			l := newTestbed(t, one(backend), tcpMode, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 				f.Timeouts.Client = time.Millisecond // it does not apply to tunnels
@@ -611,8 +612,11 @@ func TestAResetWaitsForWhatIsUnderWayToTheClient(t *testing.T) {
 				if n, err := io.CopyN(io.Discard, c.r, sent); err != nil {
 					t.Fatalf("got %d of %d bytes, and then %v", n, sent, err)
 				}
-			case "only writes":
+			case "writes much":
 				c.send(strings.Repeat("x", 17<<10))
+			case "stalls and writes":
+				testenv.Until(t, "it has stalled", func() bool { return lbcore.ClientHasStalled(l.Proxy) })
+				c.send("x")
 			}
 			testenv.Until(t, "the connection ends", func() bool { l.advance(time.Second); return c.hungUp() })
 			if _, err := io.Copy(io.Discard, c.r); !errors.Is(err, syscall.ECONNRESET) {
