@@ -19,7 +19,7 @@ func TestATransferThatLacksAByteIsNotWhole(t *testing.T) {
 	var body bytes.Buffer
 	trial.send(&body)
 	for size, want := range map[int]bool{shortKind.size: true, shortKind.size - 1: false} {
-		if got := trial.receive(t.Context(), bytes.NewReader(body.Bytes()[:size])); got != want {
+		if got := trial.receive(t.Context(), bytes.NewReader(body.Bytes()[:size])); (got == nil) != want {
 			t.Errorf("%d bytes: got %v, want %v", size, got, want)
 		}
 	}
