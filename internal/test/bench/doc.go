@@ -131,6 +131,17 @@
 // --cpus 2, so do all processes of the active balancer but its proxy. As the generator leaves out the requests that they
 // delay, the proxy is measured as on a machine with a second, idle core.
 //
+// # Hiccups
+//
+// hiccups compares what each scene costs Tandem and the old pair. The verdict "within the noise" is for what chance
+// decides, such as whether a request is under way when the power fails. Under an overload that is up to 60 failed
+// requests. No verdict excuses a POST that runs twice. A deploy may lose only what a stopping gunicorn resets, four
+// requests, however many the old pair loses.
+//
+// It also reads Tandem's status every two seconds. A scene fails if that is silent when a fifth of the requests has
+// failed for ten seconds, or if it speaks of failures twice in a row while all are served. It also fails if the page
+// cannot be read, or if a scene that is meant for this has no reading to judge.
+//
 // # Transfers
 //
 // transfers crosses the kinds of body (--part) with speed, distance and memory (--scenario); transfers_rows_linux.go
