@@ -73,7 +73,7 @@ type client struct {
 	broken             bool   // the connection is gone
 	served             bool   // a request was answered, and the connection kept
 	port               uint16 // the client's
-	drained            uint16 // KiB read while lingering, each read rounded up
+	drained            uint16 // KiB read by discard, each read rounded up
 
 	refused     refusal // why its first request is refused; wanted: it is served
 	countedBits uint8   // as one of its source's connections, by this many bits of the address; 0: not counted
@@ -349,12 +349,24 @@ func (c *client) drain() bool {
 	if !c.readable {
 		return false
 	}
-	n, ok := c.receive(c.w.rbuf)
-	c.drained += uint16((n + 1023) >> 10)
+	ok := c.discard()
 	if c.eof && !ok || c.broken || c.drained > lingerKiB && c.phase == phaseLinger {
 		c.close()
 	}
 	return ok
+}
+
+// discard reads once, and only counts what has come. It reports whether anything has.
+func (c *client) discard() bool {
+	n, ok := c.receive(c.w.rbuf)
+	c.drained += uint16((n + 1023) >> 10)
+	return ok
+}
+
+// resetNow closes the connection with a reset.
+func (c *client) resetNow() {
+	c.w.Reset(int(c.fd))
+	c.close()
 }
 
 // abort ends a connection that is broken, or whose response cannot be completed.
@@ -575,8 +587,7 @@ func (c *client) readServerName() bool {
 		return true
 	case err != nil:
 		c.count().badHello.Add(1)
-		c.w.Reset(int(c.fd))
-		c.close()
+		c.resetNow()
 		return false
 	case !done:
 		return c.closeIfEOF()

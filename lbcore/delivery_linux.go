@@ -178,15 +178,9 @@ func (c *client) drainBeforeReset() bool {
 	if !c.readable {
 		return false
 	}
-	n, ok := c.receive(c.w.rbuf)
-	c.drained += uint16((n + 1023) >> 10)
+	ok := c.discard()
 	if ok && (c.drained > cutKiB || loop.SendQueueOf(int(c.fd)).Stalled > cutStall) {
 		c.resetNow()
 	}
 	return ok
-}
-
-func (c *client) resetNow() {
-	c.w.Reset(int(c.fd))
-	c.close()
 }

@@ -414,8 +414,7 @@ func (h *h2session) expired() {
 	switch {
 	case stalled:
 		c.count().headerTime.Add(1)
-		c.w.Reset(int(c.fd))
-		c.close()
+		c.resetNow()
 	case h.partial != 0 && now >= h.partial+t.Header:
 		c.count().headerTime.Add(1)
 		h.conn.GoAway()

@@ -427,9 +427,7 @@ func (x *exchange) pumpRaw() bool {
 }
 
 // refuseRaw ends a connection for which no backend was found, in such a way that the client notices.
-func (x *exchange) refuseRaw() {
-	x.c.resetNow()
-}
+func (x *exchange) refuseRaw() { x.c.resetNow() }
 
 // sendProxyHeader sends a PROXY header that names the client, if the pool wants one. A fresh socket has room for it.
 func (u *upstream) sendProxyHeader() bool {
