@@ -9,9 +9,23 @@ import (
 // A tracked service fails ten times, each time for less than the grace period.
 func TestE15OnlyAServiceThatKeepsCrashingAloneLosesTheVIP(t *testing.T) {
 	const up, down, grace = 128, 3, 3200 * time.Millisecond
+	const s, ms = time.Second, time.Millisecond
+	type span struct{ least, most time.Duration }
+	series := []struct {
+		name     string
+		down, up span
+		onBoth   bool
+		survives int
+	}{
+		{"long failures", span{2600 * ms, 3 * s}, span{0, 55 * s}, false, 2},
+		{"long failures, but seldom", span{2600 * ms, 3 * s}, span{61 * s, 90 * s}, false, 10},
+		{"short failures, most of the time", span{s, 2400 * ms}, span{0, 1900 * ms}, false, 2},
+		{"short failures now and then", span{0, 2400 * ms}, span{5 * s, 30 * s}, false, 10},
+		{"failures on both hosts", span{0, 3 * s}, span{0, 30 * s}, true, 10},
+	}
 	for seed := range uint64(60) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		upTo := func(d time.Duration) time.Duration { return 1 + time.Duration(rng.Int64N(int64(d))) }
+		draw := func(d span) time.Duration { return d.least + 1 + time.Duration(rng.Int64N(int64(d.most-d.least))) }
 		cfg := testConfig()
 		cfg.LastResort = down
 		m, peer := newActive(t, cfg), backupAdvert()
@@ -23,27 +37,20 @@ func TestE15OnlyAServiceThatKeepsCrashingAloneLosesTheVIP(t *testing.T) {
 				m.Step(m.now.Add(DefaultAdvertInterval), from("b", 2, peer))
 			}
 		}
-		onBoth, seldom := seed%3 == 1, seed%3 == 2
+		tc := series[seed%uint64(len(series))]
 		survived := 0
 		for ; survived < 10; survived++ {
-			if spend(upTo(3*time.Second), down, up); onBoth {
-				spend(upTo(10*time.Second), down, down)
-				spend(upTo(3*time.Second), down, up)
+			if spend(draw(tc.down), down, up); tc.onBoth {
+				spend(draw(span{0, 10 * s}), down, down)
+				spend(draw(span{0, 3 * s}), down, up)
 			}
 			if m.state != Active {
 				break
 			}
-			if spend(upTo(30*time.Second), up, up); seldom {
-				spend(time.Minute, up, up)
-			}
+			spend(draw(tc.up), up, up)
 		}
-		want := 2
-		if onBoth || seldom {
-			want = 10
-		}
-		if survived != want {
-			t.Errorf("seed %d, on both hosts: %v, seldom: %v: the VIP stayed for %d failures, want %d",
-				seed, onBoth, seldom, survived, want)
+		if survived != tc.survives {
+			t.Errorf("seed %d, %s: the VIP stayed for %d failures, want %d", seed, tc.name, survived, tc.survives)
 		}
 	}
 }
