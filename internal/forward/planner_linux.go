@@ -368,7 +368,7 @@ func (p *Planner) watchTarget() bool {
 	}
 	m := p.table.Members[0]
 	inForce := p.result.Target == m.Node || p.table.several() && p.result.Target != ""
-	if len(m.Addrs) == 0 || !inForce && p.result.TableErr != nil {
+	if len(m.Addrs) == 0 || !inForce && (p.table.shared() || p.result.TableErr != nil) {
 		return false
 	}
 	p.watch = Watch{Node: m.Node, Addr: m.Addrs[0], Since: p.now}
