@@ -140,8 +140,9 @@ func (r *reprieve) Expired() {
 
 // A pendingReset takes over the timer of a connection in phaseCut.
 type pendingReset struct {
-	c     *client
-	since time.Duration
+	c       *client
+	since   time.Duration
+	timeout time.Duration // how long the client may take nothing
 }
 
 const (
@@ -155,18 +156,18 @@ const (
 
 // resetAfterDelivery tells the client that its stream was cut. A reset destroys what the kernel still holds for the client,
 // so it waits for as long as the client takes that.
-func (c *client) resetAfterDelivery() {
+func (c *client) resetAfterDelivery(timeout time.Duration) {
 	c.dropExchange()
 	c.phase = phaseCut
 	loop.Reset(int(c.fd)) // whatever closes it from now on
-	(&pendingReset{c, c.w.Now()}).Expired()
+	(&pendingReset{c, c.w.Now(), timeout}).Expired()
 }
 
 // Expired implements loop.Expirer.
 func (r *pendingReset) Expired() {
 	c, fd, now := r.c, int(r.c.fd), r.c.w.Now()
 	c.w.Push(fd)
-	if q := loop.SendQueueOf(fd); q.Undelivered > 0 && q.Stalled < c.timeouts().Tunnel {
+	if q := loop.SendQueueOf(fd); q.Undelivered > 0 && q.Stalled < r.timeout {
 		c.w.Wheel.Set(&c.timer, r, now+max(minResetCheck, (now-r.since)/checksPerTimeout))
 		return
 	}

@@ -77,6 +77,7 @@ type requestState struct {
 	delivery          delivery      // to the client, while it is waited for
 	lastActivity      time.Duration // when the client last sent or took something
 	halfCloseDeadline time.Duration // when a client that closed its sending side is given up
+	leftInQueue       bool          // the client had closed its side while the request was queued
 
 	tunnel tunnel
 	rec    logRecord
@@ -191,17 +192,14 @@ func (x *exchange) arm() {
 
 // armHalfClose bounds the wait of a client that has closed its sending side, and may have left.
 func (x *exchange) armHalfClose() {
-	c, timeout := x.c, x.view.cfg.Timeouts.HalfClose
 	if x.halfCloseDeadline == 0 {
-		x.halfCloseDeadline = x.w.Now() + timeout
+		x.halfCloseDeadline = x.w.Now() + x.view.cfg.Timeouts.HalfClose
 	}
-	switch {
-	case !x.outlivesClient():
-		x.w.Wheel.Set(&c.timer, c, x.halfCloseDeadline)
-	case x.queued.queue != nil: // the queue has its own timeout
-		x.w.Wheel.Stop(&c.timer)
-	default:
-		x.w.Wheel.Set(&c.timer, c, max(x.halfCloseDeadline, x.since+timeout))
+	x.leftInQueue = x.leftInQueue || x.queued.queue != nil
+	if x.leftInQueue && x.outlivesClient() { // it keeps its place until the app is done, or the next one would exceed maxconn
+		x.w.Wheel.Stop(&x.c.timer)
+	} else {
+		x.w.Wheel.Set(&x.c.timer, x.c, x.halfCloseDeadline)
 	}
 }
 
@@ -242,10 +240,11 @@ func (x *exchange) fail(status int) {
 	x.dropUpstream()
 	if x.responseStarted {
 		x.c.count().cut.Add(1)
-		if x.toClient.framing == http1.UntilClose {
-			x.c.resetAtClose() // only a reset tells the client that the response is not whole
+		if x.toClient.framing == http1.UntilClose && x.c.via.stream == nil { // only a reset tells that the response is not whole
+			x.c.resetAfterDelivery(x.c.timeouts().Client)
+		} else {
+			x.c.close()
 		}
-		x.c.close()
 		return
 	}
 	x.sendError(status)

@@ -55,7 +55,7 @@ func TestAPOSTThatHasOnlyQueuedIsSentAfterItsClientHasLeft(t *testing.T) {
 				if body, err := io.ReadAll(r.Body); string(body) != "xxxxx" {
 					t.Fatalf("the app gets the body %q: %v", body, err)
 				}
-				l.after(halfCloseTimeout, "the app's time ends", client.readable)
+				l.after(serverTimeout, "the app's time ends, and the request gives up its place", client.readable)
 			})
 		}
 	}

@@ -66,7 +66,7 @@ func (x *exchange) pumpTunnel() bool {
 	case !ok:
 		x.c.count().cut.Add(1)
 		x.rec.setTermination(byServer, inData, "cut")
-		x.c.resetAfterDelivery()
+		x.c.resetAfterDelivery(x.c.timeouts().Tunnel)
 		return true
 	case x.tunnel.clientShut && x.tunnel.clientDone:
 		x.c.close()
