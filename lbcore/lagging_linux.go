@@ -10,7 +10,8 @@ import (
 // catchUpInterval is how often a loop looks for clients that have caught up. No event reports that.
 const catchUpInterval = time.Second
 
-// lagging has one loop's relays that may be live, and whose clients are behind. They share budget.Budget.LagRoom.
+// lagging has one loop's relays whose clients are behind, and that may be live or have found no room for a spool. They share
+// budget.Budget.LagRoom.
 type lagging struct {
 	w       *worker
 	clients map[*readAhead]int // their sockets
@@ -39,7 +40,7 @@ func (l *lagging) remove(r *readAhead) {
 func (l *lagging) Expired() {
 	l.w.Wheel.Set(&l.timer, l, l.w.Now()+catchUpInterval)
 	for r, client := range l.clients {
-		if !r.waiting && loop.Buffered(client) < budget.MinAhead {
+		if r.hasWholeSpool(l.w) || !r.waiting && loop.Buffered(client) < budget.MinAhead {
 			l.remove(r)
 		}
 	}

@@ -91,7 +91,7 @@ func (e *engine) spool(rest int64, own int) int {
 	return b.Spool(used, e.spooled.Load()-int64(own), rest)
 }
 
-// lagRoom returns how much of what may be live can now wait for one client.
+// lagRoom returns how much can now wait in the socket of one lagging client.
 func (e *engine) lagRoom() int {
 	b, used := e.spoolBudget()
 	return b.LagRoom(used, e.laggingRelays.Load())

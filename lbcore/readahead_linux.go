@@ -18,7 +18,7 @@ type readAhead struct {
 
 	live  bool // see exchange.treatsAsLive
 	burst budget.Burst
-	lags  bool // it may be live, and its client is behind; see lagging
+	lags  bool // see lagging
 
 	// As of the end of the last turn:
 	moved   uint64
@@ -104,16 +104,24 @@ func (x *exchange) spoolResponse() {
 	if !r.waiting || !r.pace.Large() || r.done || sender == noSocket {
 		return
 	}
+	rest := cmp.Or(r.body.Rest(), budget.UnknownRest)
 	switch {
 	case bursts:
 		r.growSpool(x.w, sender, budget.BurstRoom(loop.Buffered(sender)))
 	case !mayBeLive && r.spool == 0:
-		r.growSpool(x.w, sender, cmp.Or(r.body.Rest(), budget.UnknownRest))
+		r.growSpool(x.w, sender, rest)
 	}
-	if client := x.c.ownSocket(); mayBeLive && !r.lags && client != noSocket {
+	foundNoRoom := r.spool == 0 && budget.EndsSoon(rest) // streams that never end may hold it all
+	if client := x.c.ownSocket(); (mayBeLive || foundNoRoom) && !r.lags && !r.hasWholeSpool(x.w) && client != noSocket {
 		x.w.lagging.add(x.w, &r.readAhead, client)
 		r.limitUnsent(x.w, client)
 	}
+}
+
+// hasWholeSpool reports whether the relay has all the room that it can get. It then leaves that of lagging to the others.
+func (r *readAhead) hasWholeSpool(w *worker) bool {
+	b, _ := w.engine.spoolBudget()
+	return int64(r.spool) >= b.LargestSpool()
 }
 
 // growSpool fits the spool to the bytes that are expected. The relay must be busy.

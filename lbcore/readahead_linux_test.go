@@ -2,6 +2,8 @@ package lbcore_test
 
 import (
 	"crypto/tls"
+	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -191,17 +193,57 @@ func TestATunnelThatHasCaughtUpLeavesTheRoomToOthers(t *testing.T) {
 	})
 }
 
-// dialAndFallBehind opens a tunnel whose app sends until bytes wait in the socket of the client, which reads nothing.
-func (l *testbed) dialAndFallBehind(conns <-chan *rawConn) (c, app *rawConn, sent int64) {
-	c = l.dial()
-	c.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-	app = <-conns
+func TestADownloadWaitsInTheClientsSocketIfEndlessStreamsHaveAllSpools(t *testing.T) {
+	l := newTestbed(t, one(httpBackend(t, "b", endless)), func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+		c.Memory = func() lbcore.MemoryLimits { return lbcore.MemoryLimits{Budget: 1 << 30, Available: 1 << 30} }
+	})
+	for range 20 { // there is room for 16 spools
+		l.dial().send("GET /endless HTTP/1.1\r\nHost: a\r\n\r\n")
+	}
+	testenv.Until(t, "the others get room in their sockets", func() (bool, string) {
+		spooled, lagging := lbcore.Spooled(l.Proxy), lbcore.LaggingRelays(l.Proxy)
+		return spooled == 64<<20 && lagging >= 4, fmt.Sprintf("%d bytes are spooled, and %d clients lag", spooled, lagging)
+	})
+}
+
+// Only a reset tells a client of HTTP/1.0 that its response was cut.
+func TestTheResetOfACutResponseFollowsItsBytes(t *testing.T) {
+	backend, conns := heldBackend(t, "b")
+	l := newTestbed(t, one(backend))
+	c := l.dial()
+	c.send("GET / HTTP/1.0\r\n\r\n")
+	app := <-conns
+	app.send("HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n")
+	sent := l.sendUntilBehind(app)
+	testenv.Until(t, "the kernel has taken all", func() bool { return int64(l.counters().BytesOut) > sent })
+	app.reset()
+	testenv.Until(t, "the response is cut", func() bool { return l.counters().Errors.Cut == 1 })
+	if n, err := io.CopyN(io.Discard, c.r, sent); err != nil {
+		t.Fatalf("got %d of %d bytes, and then %v", n, sent, err)
+	}
+	testenv.Until(t, "the connection ends", func() bool { l.advance(time.Second); return c.hungUp() })
+	if _, err := io.Copy(io.Discard, c.r); !errors.Is(err, unix.ECONNRESET) {
+		t.Errorf("the app's reset reaches the client as %v", err)
+	}
+}
+
+// sendUntilBehind makes an app send until bytes wait in the socket of its client, which reads nothing.
+func (l *testbed) sendUntilBehind(app *rawConn) (sent int64) {
 	for lbcore.LaggingRelays(l.Proxy) == 0 {
 		app.send(string(zeros[:]))
 		sent += int64(len(zeros))
 		testenv.Until(l.t, "the bytes arrive", app.delivered)
 		lbcore.Settle(l.Proxy)
 	}
+	return sent
+}
+
+// dialAndFallBehind opens a tunnel, and does so on it.
+func (l *testbed) dialAndFallBehind(conns <-chan *rawConn) (c, app *rawConn, sent int64) {
+	c = l.dial()
+	c.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+	app = <-conns
+	sent = l.sendUntilBehind(app)
 	testenv.Until(l.t, "the kernel has taken all", func() bool { return int64(l.counters().BytesOut) == sent })
 	return c, app, sent
 }

@@ -46,5 +46,5 @@ func (b Budget) LagRoom(used, lagging int64) int {
 	if b.Low(used) {
 		return 0
 	}
-	return int(min(b.spoolRoom()/2/max(lagging, 1), b.largestSpool()))
+	return int(min(b.spoolRoom()/2/max(lagging, 1), b.LargestSpool()))
 }

@@ -57,21 +57,22 @@ func (b Budget) ConnectWindow(clients int64) int {
 	return int(min(max(int64(b)/16/(clients+1), MinAhead), MaxAhead))
 }
 
-// endsSoon reports whether it pays to take a body off its sender early. A rest of 0 is unknown: that may be a live
+// EndsSoon reports whether it pays to take a body off its sender early. A rest of 0 is unknown: that may be a live
 // stream, which a buffer only delays.
-func endsSoon(rest int64) bool { return 0 < rest && rest <= longBody }
+func EndsSoon(rest int64) bool { return 0 < rest && rest <= longBody }
 
 // Spool returns how much of a response to take off its backend, however slow the client is, so that a worker of the app
 // is free sooner. rest is what is still to come, and spooled is what the other responses were given.
 func (b Budget) Spool(used, spooled, rest int64) int {
-	wanted := min(rest, b.largestSpool())
-	if !endsSoon(rest) || spooled+wanted > b.spoolRoom() || b.Low(used) {
+	wanted := min(rest, b.LargestSpool())
+	if !EndsSoon(rest) || spooled+wanted > b.spoolRoom() || b.Low(used) {
 		return 0
 	}
 	return int(wanted)
 }
 
-func (b Budget) largestSpool() int64 { return min(max(int64(b)/256, MaxAhead), maxSpool) }
+// LargestSpool is the most that Spool or LagRoom gives to one transfer.
+func (b Budget) LargestSpool() int64 { return min(max(int64(b)/256, MaxAhead), maxSpool) }
 
 // spoolRoom is what all spools may hold. A budget is usually half of the host's memory. From a sixteenth of that memory
 // on, the kernel squeezes the buffers of every TCP socket (net.ipv4.tcp_mem).
@@ -105,7 +106,7 @@ func (t Progress) bounded(ahead int64) int {
 func (t Progress) firstWindow(rtt time.Duration) int {
 	far, fitsBuffers := rtt >= farRTT, t.Rest <= 2*int64(t.Share)
 	switch {
-	case endsSoon(t.Rest) && (far || fitsBuffers):
+	case EndsSoon(t.Rest) && (far || fitsBuffers):
 		return min(max(int(t.Rest), slowAhead), t.Share)
 	case far:
 		return t.bounded(farAhead)
