@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,10 +38,10 @@ func (p proxyUnderTest) pairs(s scenario) bool {
 	return s.mode == loadLatency && slices.Contains([]string{ourProxy, beforeProxy, "haproxy", controlProxy}, p.name)
 }
 
-// start returns the active balancer's first process. The backup runs on the generator's processor, cpus[1]. If the active
-// balancer may use both, its proxy gets the first, and its other processes the second.
-func (p proxyPair) start(ctx context.Context, l *lab.Lab, cpus [2]string) (*lab.Process, error) {
-	own, second, apart := strings.Cut(cpus[0], ",")
+// start returns the active balancer's first process. If the pair may use two processors, the active's proxy gets the first,
+// and all other processes the second.
+func (p proxyPair) start(ctx context.Context, l *lab.Lab, cpus string) (*lab.Process, error) {
+	own, second, apart := strings.Cut(cpus, ",")
 	proxy, err := p.startBalancer(p.active, 0, own)
 	if err != nil {
 		return nil, err
@@ -55,7 +56,7 @@ func (p proxyPair) start(ctx context.Context, l *lab.Lab, cpus [2]string) (*lab.
 	}
 	backup, err := l.Host("backup", backupHost)
 	if err == nil {
-		_, err = p.startBalancer(backup, 1, cpus[1])
+		_, err = p.startBalancer(backup, 1, cmp.Or(second, own))
 	}
 	return proxy, err
 }
