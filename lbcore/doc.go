@@ -46,7 +46,8 @@
 //
 // The others serve a proxy that is one of several, as in the tandem command:
 //
-//   - Move an address to another host: [Proxy.DrainTo], [Proxy.ProbeClients], [Proxy.CloseHTTP3], [Proxy.Recheck].
+//   - Move an address to another host: [Proxy.DrainTo], [Proxy.ProbeClients], [Proxy.PingClients], [Proxy.CloseHTTP3],
+//     [Proxy.Recheck].
 //   - Pass the listeners to another process: [Proxy.StopAccepting], [Proxy.StartAccepting], [Proxy.UncheckedBackend].
 //   - Share the counts of rate and connection limits: [Proxy.CollectSpent], [Proxy.CollectBuckets],
 //     [Proxy.LowerBuckets], [Proxy.CollectOpen], [Proxy.SetOpenElsewhere], [Proxy.SourceLimitIDs].

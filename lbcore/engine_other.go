@@ -51,23 +51,23 @@ func (*engine) newHTTP3s([]FrontendConfig, map[string]*frontend) (http3Servers, 
 
 func (*engine) useHTTP3s(http3Servers, []FrontendConfig, map[string]*frontend) {
 }
-func (*engine) dropHTTP3s(http3Servers)        {}
-func (*engine) closeHTTP3s()                   {}
-func (*engine) backendGone(*Backend)           {}
-func (*engine) closeBackend(*Backend)          {}
-func (*engine) backendSuspect(*Backend)        {}
-func (*engine) freeWorker(*Backend)            {}
-func (*engine) wakeQueues(*Pool)               {}
-func (*engine) resumeFrontend(*frontend)       {}
-func (*engine) setAccepting(bool)              {}
-func (*engine) memoryLow() bool                { return false }
-func (*engine) memorySnapshot() MemorySnapshot { return MemorySnapshot{} }
-func (*engine) now() time.Duration             { return 0 }
-func (*engine) adjustKeepalives()              {}
-func (*engine) probeClients([]netip.Addr)      {}
-func (*engine) closeHTTP3Clients([]netip.Addr) {}
-func (*engine) goAway()                        {}
-func (*engine) connections() ConnCounts        { return ConnCounts{} }
+func (*engine) dropHTTP3s(http3Servers)              {}
+func (*engine) closeHTTP3s()                         {}
+func (*engine) backendGone(*Backend)                 {}
+func (*engine) closeBackend(*Backend)                {}
+func (*engine) backendSuspect(*Backend)              {}
+func (*engine) freeWorker(*Backend)                  {}
+func (*engine) wakeQueues(*Pool)                     {}
+func (*engine) resumeFrontend(*frontend)             {}
+func (*engine) setAccepting(bool)                    {}
+func (*engine) memoryLow() bool                      { return false }
+func (*engine) memorySnapshot() MemorySnapshot       { return MemorySnapshot{} }
+func (*engine) now() time.Duration                   { return 0 }
+func (*engine) adjustKeepalives()                    {}
+func (*engine) probeClients([]netip.Addr, probeKind) {}
+func (*engine) closeHTTP3Clients([]netip.Addr)       {}
+func (*engine) goAway()                              {}
+func (*engine) connections() ConnCounts              { return ConnCounts{} }
 
 func (*engine) backlogs() map[string]int { return nil }
 

@@ -290,14 +290,21 @@ func Paused(p *Proxy) (n int) {
 
 func AwaitsBackend(p *Pool) bool { return p.proxy.engine.now() < p.view.Load().awaitedUntil }
 
-// DrainKeepalives counts the clients whose sockets have the keepalive of a drain.
-func DrainKeepalives(p *Proxy) (n int) {
+// ChangedKeepalives counts the clients whose sockets have the keepalive of a drain, and that of pings.
+func ChangedKeepalives(p *Proxy) (drained, pinged int) {
 	eachHandler(p, func(h loop.Handler) {
-		if c, ok := h.(*client); ok && loop.KeepaliveOf(int(c.fd)) == drainKeepalive {
-			n++
+		c, ok := h.(*client)
+		if !ok {
+			return
+		}
+		switch loop.KeepaliveOf(int(c.fd)) {
+		case drainKeepalive:
+			drained++
+		case loop.Keepalive{Idle: pingInterval, Interval: pingInterval, Probes: c.w.usualKeepalives[c].Probes}:
+			pinged++
 		}
 	})
-	return n
+	return drained, pinged
 }
 
 // Holdings is what requests take while they run, and must give back.

@@ -11,6 +11,21 @@ import (
 // keepalive of its listener, since this one would cut a client that is briefly offline.
 var drainKeepalive = loop.Keepalive{Idle: 15, Interval: 5, Probes: 4}
 
+// pingInterval is the time between the probes of Proxy.PingClients, in seconds. Each one that goes unanswered uses up one of
+// the listener's, so there must be few.
+const pingInterval = 15
+
+// keepalive returns the settings of a connection that would otherwise have the usual ones.
+func (k probeKind) keepalive(usual loop.Keepalive) loop.Keepalive {
+	switch k {
+	case drainProbes:
+		return drainKeepalive
+	case pings:
+		return loop.Keepalive{Idle: min(usual.Idle, pingInterval), Interval: min(usual.Interval, pingInterval), Probes: usual.Probes}
+	}
+	return usual
+}
+
 // adjustKeepalives follows the beginning or the end of a drain.
 func (e *engine) adjustKeepalives() {
 	for _, w := range e.workers {
@@ -18,49 +33,63 @@ func (e *engine) adjustKeepalives() {
 	}
 }
 
-// adjustKeepalive gives the connection drainKeepalive while it drains or is probed, and its former one afterwards.
+// probeKind returns how the client is to be probed now.
+func (c *client) probeKind() probeKind {
+	switch p := c.w.probing; {
+	case c.via.h3 != nil:
+	case c.draining():
+		return drainProbes
+	case p != nil:
+		return p.addrs[loop.LocalAddr(int(c.fd)).Addr()]
+	}
+	return usualProbes
+}
+
+// adjustKeepalive changes the connection's keepalive while it drains or is probed, and gives it its former one afterwards.
 func (c *client) adjustKeepalive() {
+	kind := c.probeKind()
 	usual, changed := c.w.usualKeepalives[c]
-	switch eager := c.via.h3 == nil && (c.draining() || c.w.probing.covers(c)); {
-	case eager && !changed:
-		c.w.usualKeepalives[c] = loop.KeepaliveOf(int(c.fd))
-		drainKeepalive.Set(int(c.fd))
-	case changed && !eager:
+	if kind == usualProbes && !changed {
+		return
+	}
+	present := loop.KeepaliveOf(int(c.fd))
+	if !changed {
+		usual, c.w.usualKeepalives[c] = present, present
+	}
+	if kind == usualProbes {
 		delete(c.w.usualKeepalives, c)
-		usual.Set(int(c.fd))
+	}
+	if wanted := kind.keepalive(usual); wanted != present { // setting it again would use up a probe
+		wanted.Set(int(c.fd))
 	}
 }
 
-// probeTime is how long Proxy.ProbeClients is in force: enough for drainKeepalive to end a dead connection.
+// probeTime is how long Proxy.ProbeClients and Proxy.PingClients are in force: enough for drainKeepalive to end a dead connection.
 const probeTime = 45 * time.Second
 
 // probing has the local addresses whose clients one loop probes.
 type probing struct {
 	w     *worker
-	addrs map[netip.Addr]bool
+	addrs map[netip.Addr]probeKind
 	timer loop.Timer
 }
 
-func (e *engine) probeClients(addrs []netip.Addr) {
+func (e *engine) probeClients(addrs []netip.Addr, kind probeKind) {
 	if len(addrs) == 0 {
 		return
 	}
 	for _, w := range e.workers {
 		w.Post(func() {
 			if w.probing == nil {
-				w.probing = &probing{w: w, addrs: map[netip.Addr]bool{}}
+				w.probing = &probing{w: w, addrs: map[netip.Addr]probeKind{}}
 			}
 			for _, a := range addrs {
-				w.probing.addrs[a] = true
+				w.probing.addrs[a] = max(w.probing.addrs[a], kind)
 			}
 			w.Wheel.Set(&w.probing.timer, w.probing, w.Now()+probeTime)
 			w.visitClients(0, (*client).adjustKeepalive)
 		})
 	}
-}
-
-func (p *probing) covers(c *client) bool {
-	return p != nil && p.addrs[loop.LocalAddr(int(c.fd)).Addr()]
 }
 
 // Expired implements loop.Expirer.

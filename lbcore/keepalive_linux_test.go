@@ -12,7 +12,7 @@ import (
 
 func TestClientsAreProbedOftenOnlyInADrainOrWithoutTheirAddress(t *testing.T) {
 	l := newTestbed(t, nil, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-		f.Timeouts.Header = 2 * testenv.Patience
+		f.Timeouts.Header = 3 * testenv.Patience
 	})
 	own, other := netip.MustParseAddrPort(l.addr).Addr(), netip.MustParseAddr("192.0.2.1")
 	connect := func() { fmt.Fprint(l.dial(), "GET") }
@@ -21,22 +21,27 @@ func TestClientsAreProbedOftenOnlyInADrainOrWithoutTheirAddress(t *testing.T) {
 		connect()
 	}
 	for _, step := range []struct {
-		what string
-		do   func()
-		want int
+		what         string
+		do           func()
+		want, pinged int
 	}{
-		{"a drain", l.Drain, many},
-		{"a new client", connect, many + 1},
-		{"a drain of another address", func() { l.DrainTo(other) }, 0},
-		{"a drain of theirs", func() { l.DrainTo(own) }, many + 1},
-		{"its end", l.Resume, 0},
-		{"the address is gone", func() { l.ProbeClients(own); l.Resume() }, many + 1},
-		{"they have survived", func() { l.advance(46 * time.Second) }, 0},
+		{"a drain", l.Drain, many, 0},
+		{"a new client", connect, many + 1, 0},
+		{"a drain of another address", func() { l.DrainTo(other) }, 0, 0},
+		{"a drain of theirs", func() { l.DrainTo(own) }, many + 1, 0},
+		{"its end", l.Resume, 0, 0},
+		{"the address is gone", func() { l.ProbeClients(own); l.Resume() }, many + 1, 0},
+		{"a ping meanwhile", func() { l.PingClients(own) }, many + 1, 0},
+		{"they have survived", func() { l.advance(46 * time.Second) }, 0, 0},
+		{"a ping", func() { l.PingClients(own) }, 0, many + 1},
+		{"a drain meanwhile", l.Drain, many + 1, 0},
+		{"the end of that drain", l.Resume, 0, many + 1},
+		{"the end of the pings", func() { l.advance(46 * time.Second) }, 0, 0},
 	} {
 		step.do()
 		testenv.Until(t, step.what, func() (bool, string) {
-			got := lbcore.DrainKeepalives(l.Proxy)
-			return got == step.want, fmt.Sprintf("got %d probed clients, want %d", got, step.want)
+			got, pinged := lbcore.ChangedKeepalives(l.Proxy)
+			return got == step.want && pinged == step.pinged, fmt.Sprintf("got %d probed and %d pinged clients, want %d and %d", got, pinged, step.want, step.pinged)
 		})
 	}
 }

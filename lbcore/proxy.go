@@ -343,7 +343,20 @@ func (p *Proxy) Resume() {
 
 // ProbeClients gives the TCP connections to these addresses the keepalive of a drain, for the next 45 s. Call it when
 // their clients may have moved to another host, so that dead connections do not hold their backends for long.
-func (p *Proxy) ProbeClients(addrs ...netip.Addr) { p.engine.probeClients(addrs) }
+func (p *Proxy) ProbeClients(addrs ...netip.Addr) { p.engine.probeClients(addrs, drainProbes) }
+
+// PingClients sends the silent TCP clients of these addresses a keepalive probe every 15 s, for the next 45 s. A client that has
+// left answers with a reset. Unlike [Proxy.ProbeClients], it keeps those that do not answer, since the way to them may be down.
+func (p *Proxy) PingClients(addrs ...netip.Addr) { p.engine.probeClients(addrs, pings) }
+
+// probeKind says how eagerly dead clients are looked for. A greater kind overrides a lesser one.
+type probeKind uint8
+
+const (
+	usualProbes probeKind = iota
+	pings
+	drainProbes
+)
 
 // CloseHTTP3 begins to close the HTTP/3 connections to these addresses, even those with requests under way. Call it before
 // the addresses leave this host, since the clients cannot be told afterwards.

@@ -380,6 +380,7 @@ type Resume struct{}
 type Release struct {
 	CloseHTTP3 []netip.Addr `json:"close_http3,omitempty"` // see lbcore.Proxy.CloseHTTP3
 	Probe      []netip.Addr `json:"probe,omitempty"`       // see lbcore.Proxy.ProbeClients
+	Ping       []netip.Addr `json:"ping,omitempty"`        // see lbcore.Proxy.PingClients
 }
 
 // Serve tells a proxy to accept connections; it answers with [Ready]. The message brings the meeting sockets, where a

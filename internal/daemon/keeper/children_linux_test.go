@@ -117,6 +117,7 @@ type fakeProxy struct {
 	checkTime time.Duration // that a recheck takes; default 1 ms
 	rechecks  int
 	probes    int // how often it was told to probe its clients
+	pings     int // and to ping them
 }
 
 func (p *fakeProxy) Send(m ipc.Message, files ...*os.File) error {
@@ -137,7 +138,9 @@ func (p *fakeProxy) handleAsProxy(m ipc.Message) {
 	case *ipc.Resume:
 		p.clients.Draining = false
 	case *ipc.Release:
-		p.probes++
+		release := m.(*ipc.Release)
+		p.probes += len(release.Probe)
+		p.pings += len(release.Ping)
 	case *ipc.Recheck:
 		p.rechecks++
 		s.after(cmp.Or(p.checkTime, time.Millisecond), p.report)

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
@@ -86,6 +87,10 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 	if out.CutAll && proxy.Runs { // resetLost may be unable to destroy their sockets
 		l.supervisor.Proxies.ProbeClients(g.vips)
 	}
+	if out.Plan.Active && !before.Plan.Active { // a peer may have reset its clients meanwhile, and have gone without a report
+		g.pingSoon(now)
+	}
+	l.pingIfDue(g, now)
 	if out.Report != nil {
 		l.peers.Broadcast(peers.Message{Group: g.name, Spread: out.Report})
 	}
@@ -162,10 +167,12 @@ func (f *forwarding) forwardError() string {
 
 // kernel implements [forward.Kernel] on the host's Linux kernel. Tests substitute a fake.
 type kernel struct {
-	vips     []netip.Addr
-	probe    *backendProbe
-	log      *slog.Logger
-	loopback vip.Link // opened by the first call of HoldVIPs; nil until then
+	vips  []netip.Addr
+	probe *backendProbe
+	log   *slog.Logger
+
+	mu       sync.Mutex // the applier and the last stop both call HoldVIPs
+	loopback vip.Link   // opened by the first call of HoldVIPs; nil until then
 }
 
 func (k *kernel) OpenTable(ctx context.Context, cfg handover.Config) (forward.PeerTable, error) {
@@ -185,6 +192,8 @@ func (k *kernel) OpenDirect(cfg dsr.Config) (forward.DirectTable, error) {
 // forwarded to it. The group's vip.Muter keeps the kernel from answering ARP and NDP requests for the VIPs, and from
 // using a VIP as the sender address of its own requests.
 func (k *kernel) HoldVIPs(ctx context.Context, lease time.Duration) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
 	if k.loopback == nil {
 		link, err := vip.OpenLink(vip.Interface{Name: "lo", Index: 1})
 		if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -99,6 +100,8 @@ type group struct {
 	selfTester     *selfTester
 	clients        *clients                      // tracks the client connections of this node and of its peers
 	lastReset      peers.Reset                   // the peer whose connections this node has last given up
+	pingAt         time.Time                     // see pingSoon; zero if no ping is due
+	heldBack       io.Closer                     // see keepVIPsForProxies; nil until then
 	peerAddrs      map[peers.ID]*peers.PeerAddrs // each peer's IP and MAC addresses, for forwarding to it
 	movedByHook    bool                          // a hook program moves the VIPs, for example through a cloud API
 	// reportedLossy is the reason why a handover would break connections, as last reported to the state machine. It
@@ -452,6 +455,9 @@ func (g *group) close() error {
 		defer cancel()
 		errs = append(errs, g.claimer.Release(bound), g.claimer.Unmute(bound))
 		g.routes.follow(false)
+	}
+	if g.heldBack != nil {
+		errs = append(errs, g.heldBack.Close())
 	}
 	for _, s := range g.secondaries {
 		errs = append(errs, s.close())

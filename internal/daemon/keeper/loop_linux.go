@@ -645,7 +645,7 @@ func (l *loop) handleMessage(ev peers.Received) {
 			if t.Readiness.Rehearses {
 				g.expectFault()
 			}
-			l.probeIfReset(g, g.readiness.peers[ev.From].LastReset, t.Readiness.LastReset)
+			l.pingIfReset(g, g.readiness.peers[ev.From].LastReset, t.Readiness.LastReset)
 			remember(g.readiness.peers, ev.From, *t.Readiness)
 		case t.Flows != nil:
 			g.forwarding.applier.KeepFlows(t.Flows)

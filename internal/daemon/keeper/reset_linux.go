@@ -45,11 +45,28 @@ func (g *group) resetLost(out forward.Output) {
 	}
 }
 
-// probeIfReset makes the proxies look for dead connections when a peer reports that it has given up those of this node.
-// Waiting for that report spares the sessions when the whole network is down, and no client can answer a probe.
-func (l *loop) probeIfReset(g *group, before, now peers.Reset) {
-	if now != before && now.Boot == l.transitions.boot && !g.empty() {
-		l.supervisor.Proxies.ProbeClients(g.vips)
+// pingDelay is how long a peer may take to forward to this node again. Until then, it would reset a client that answers a ping.
+const pingDelay = 3 * time.Second
+
+// pingSoon makes the proxies look for the connections that a peer may have given up. Its prompt to reconnect may have
+// reached nobody, and the clients may still be cut off. So they are only pinged: their silence proves nothing.
+func (g *group) pingSoon(now time.Time) {
+	if !g.empty() {
+		g.pingAt = now.Add(pingDelay)
+	}
+}
+
+// pingIfReset takes in a peer's report of whose connections it has last given up.
+func (l *loop) pingIfReset(g *group, before, now peers.Reset) {
+	if now != before && now.Boot == l.transitions.boot {
+		g.pingSoon(time.Now())
+	}
+}
+
+func (l *loop) pingIfDue(g *group, now time.Time) {
+	if !g.pingAt.IsZero() && now.After(g.pingAt) {
+		g.pingAt = time.Time{}
+		l.supervisor.Proxies.PingClients(g.vips)
 	}
 }
 

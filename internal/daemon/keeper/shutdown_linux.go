@@ -2,13 +2,13 @@ package keeper
 
 import (
 	"context"
-	"io"
 	"os/exec"
 	"strings"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 )
 
 // When the host shuts down, the keeper's drain is limited to hostShutdownDrain, unless the configuration sets
@@ -40,30 +40,34 @@ func (l *loop) beginShutdown() {
 	})
 }
 
-// release takes a group's VIPs off this host. If the last balancer stops, it first resets its clients' connections, since
-// no successor will tell them.
+// lastStopLease is how long the VIPs may stay on the loopback interface. The keeper removes them once its proxies have ended.
+const lastStopLease = 2 * supervise.ProxyGrace
+
+// release takes a group's VIPs off the network. If the last balancer stops, no successor will tell its clients. So the VIPs
+// stay on the loopback interface while the proxies finish their requests, and close the other connections.
 func (l *loop) release(g *group, a election.Release) {
-	// With spread, the VIPs stay on the loopback interface, and the connections go on.
-	cutsClients := len(g.forwarding.cfg.Ports) > 0 && !g.forwarding.out.Carries
-	if !l.stopping || !cutsClients || g.hasSuccessor() {
-		g.startAction(a)
-		return
+	ports := g.forwarding.cfg.Ports
+	if l.stopping && len(ports) > 0 && !g.forwarding.out.Carries && !g.hasSuccessor() { // with spread they are there already
+		g.enqueue(func(ctx context.Context) event {
+			if err := g.keepVIPsForProxies(ctx, ports); err != nil {
+				g.log.Info("clients that only listen may not learn that this balancer has stopped", "err", err)
+			}
+			return nil
+		}, "keep the VIPs for the proxies")
 	}
-	var held io.Closer
-	g.enqueue(func(context.Context) event {
-		var err error
-		if held, err = g.host.holdBackClients(g.iface.current().Name, g.vips); err != nil {
-			g.log.Info("a client that reconnects at once may not learn that this balancer has stopped", "err", err)
+	g.startAction(a)
+}
+
+// keepVIPsForProxies lets only the connections to these ports go on, until the group is closed. It runs in the group's queue.
+func (g *group) keepVIPsForProxies(ctx context.Context, ports []uint16) error {
+	if g.heldBack == nil {
+		table, err := g.host.holdBackClients(g.iface.current().Name, g.vips, ports)
+		if err != nil {
+			return err
 		}
-		return nil
-	}, "hold back clients")
-	l.abortBeforeRelease(g)
-	g.enqueue(func(ctx context.Context) event {
-		if held != nil {
-			defer held.Close()
-		}
-		return g.actionFunc(a)(ctx)
-	}, "release")
+		g.heldBack = table
+	}
+	return g.forwarding.kernel.HoldVIPs(ctx, lastStopLease)
 }
 
 // hasSuccessor reports whether a peer has the VIPs or may take them.

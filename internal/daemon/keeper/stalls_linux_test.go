@@ -247,19 +247,36 @@ func TestRuleNoClientIsProbedWhenTheSwitchReboots(t *testing.T) {
 	}
 }
 
-func TestRuleABalancerProbesTheClientsThatAPeerHasReset(t *testing.T) {
+// A probe would end the sessions of clients that are still cut off, and so have not seen the prompt to reconnect.
+func TestRuleABalancerPingsTheClientsThatAPeerHasReset(t *testing.T) {
 	atSite(t, layout{vip: "spread = true"}, func(t *testing.T, s *site) {
 		for _, tc := range []struct {
-			down   time.Duration
-			probes int
+			down  time.Duration
+			pings int
 		}{{2 * time.Second, 0}, {8 * time.Second, 1}, {8 * time.Second, 1}} {
-			s.lb2.front, s.lb2.proxy.probes = dead, 0
+			proxy := &s.lb2.proxy
+			s.lb2.front, proxy.probes, proxy.pings = dead, 0, 0
 			s.run(tc.down)
-			early := s.lb2.proxy.probes
 			s.lb2.front = port{}
-			if s.run(10 * time.Second); early > 0 || s.lb2.proxy.probes != tc.probes {
-				t.Errorf("cut off for %v: got %d probes, %d of them meanwhile; want %d afterwards", tc.down, s.lb2.proxy.probes, early, tc.probes)
+			s.run(2 * time.Second) // lb1 forwards to it again
+			early := proxy.pings
+			if s.run(10 * time.Second); early > 0 || proxy.pings != tc.pings || proxy.probes > 0 {
+				t.Errorf("cut off for %v: got %d probes and %d pings, %d of them early; want only %d pings", tc.down, proxy.probes, proxy.pings, early, tc.pings)
 			}
+		}
+	})
+}
+
+// The peer cannot report that it has reset them.
+func TestRuleABalancerPingsItsClientsWhenItReturnsToADeadPeer(t *testing.T) {
+	atSite(t, layout{}, func(t *testing.T, s *site) {
+		s.lb1.proxy.holds(20)
+		s.run(5 * time.Second)
+		s.lb1.front, s.lb1.proxy.pings = dead, 0
+		s.run(10 * time.Second)
+		s.lb1.front, s.lb2.front = port{}, dead
+		if s.run(10 * time.Second); s.lb1.proxy.pings != 1 || s.lb1.proxy.probes > 0 {
+			t.Errorf("got %d probes and %d pings, want one ping", s.lb1.proxy.probes, s.lb1.proxy.pings)
 		}
 	})
 }

@@ -348,6 +348,7 @@ func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 			case *ipc.Release:
 				p.core.CloseHTTP3(m.CloseHTTP3...)
 				p.core.ProbeClients(m.Probe...)
+				p.core.PingClients(m.Ping...)
 			case *ipc.Retire:
 				end = p.retire(m.Grace, true)
 			case *ipc.Stop:

@@ -10,10 +10,10 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 )
 
-// HoldBack drops the SYNs for the VIPs that arrive at a device, until the result is closed. Use it between [Abort] and
-// the release of the VIPs. Otherwise a client that reconnects at once would get a connection that ends without a word.
-// This way it repeats its SYN, and reaches the next owner of the VIPs.
-func HoldBack(device string, vips []netip.Addr) (io.Closer, error) {
+// HoldBack lets only established TCP connections to these ports reach the VIPs through a device, until the result is closed.
+// It is for a host that keeps the VIPs only to end such connections. All other clients get no refusal, so they try again,
+// and reach the next owner of the VIPs.
+func HoldBack(device string, vips []netip.Addr, ports []uint16) (io.Closer, error) {
 	conn, err := nft.Open()
 	if err != nil {
 		return nil, fmt.Errorf("handover: %w", err)
@@ -22,8 +22,14 @@ func HoldBack(device string, vips []netip.Addr) (io.Closer, error) {
 	t, err := commitTable(conn, TablePrefix+"hold_", func(b *nft.Batch, name string, p nft.Protection) {
 		b.Table(nft.Netdev, name, p.Transient())
 		b.Chain(nft.Netdev, name, nft.Chain{Name: chainIngress, Hook: nft.HookIngress, Device: device})
+		b.SubChain(nft.Netdev, name, chainTCP)
+		b.Rule(nft.Netdev, name, chainTCP, nft.SYN, nft.Drop)
+		addPorts(b, name, ports)
+		b.Rule(nft.Netdev, name, chainTCP, toListedPort, nft.Accept)
+		b.Rule(nft.Netdev, name, chainTCP, nft.Drop)
 		for _, vip := range unmapped(vips) {
-			b.Rule(nft.Netdev, name, chainIngress, familyOf(vip).to(vip, unix.IPPROTO_TCP), nft.SYN, nft.Drop)
+			b.Rule(nft.Netdev, name, chainIngress, familyOf(vip).to(vip, unix.IPPROTO_TCP), nft.Goto(chainTCP))
+			b.Rule(nft.Netdev, name, chainIngress, familyOf(vip).to(vip, unix.IPPROTO_UDP), nft.Drop)
 		}
 	})
 	if err != nil {

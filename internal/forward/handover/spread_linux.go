@@ -36,13 +36,8 @@ import (
 
 // spreadSets adds the sets that rules look up. Both address families use them.
 func spreadSets(b *nft.Batch, table string, s Spread) {
-	b.KeySet(nft.Netdev, table, nft.KeySet{Name: setPorts, Key: []nft.Field{nft.Service}, Size: maxPorts})
+	addPorts(b, table, s.Ports)
 	b.KeySet(nft.Netdev, table, nft.KeySet{Name: setSlots, Key: []nft.Field{nft.Number}, Size: 2 * slots.Slots}) // room for old and new ones
-	var ports [][]byte
-	for _, p := range s.Ports {
-		ports = append(ports, nft.Key(nft.Port(p)))
-	}
-	b.Elements(nft.Netdev, table, setPorts, ports)
 	if s.Peers == nil {
 		addSlots(b, table, s.Slots)
 	}
@@ -61,7 +56,7 @@ func addSlots(b *nft.Batch, table string, slots []uint32) {
 func (f family) assignRules(b *nft.Batch, table string) {
 	b.SubChain(nft.Netdev, table, chainAssign+f.Name)
 	b.Rule(nft.Netdev, table, chainTCP+f.Name, nft.SYN,
-		toSharedPort,
+		toListedPort,
 		nft.InSlots(setSlots, slots.Slots, hashSeed, f.client()),
 		nft.DeleteFrom(setLocal+f.Name, f.flow()...),
 		nft.Goto(chainAssign+f.Name))
@@ -164,14 +159,24 @@ func (f family) shareRules(b *nft.Batch, table string) {
 	b.SubChain(fam, table, chainAssign+f.Name)
 	b.SubChain(fam, table, chainOwner+f.Name)
 	b.Rule(fam, table, chainTCP+f.Name, nft.SYN, nft.ForgetFlow(setAssigned+f.Name, f.flow()...))
-	b.Rule(fam, table, chainTCP+f.Name, nft.SYN, toSharedPort,
+	b.Rule(fam, table, chainTCP+f.Name, nft.SYN, toListedPort,
 		nft.BySlot(setShares, slots.Slots, hashSeed, f.client()),
 		nft.DeleteFrom(setLocal+f.Name, f.flow()...),
 		nft.Remember(setAssigned+f.Name, f.flow()...),
 		nft.Goto(chainAssign+f.Name))
 }
 
-var toSharedPort = nft.In(setPorts, nft.Load{Base: nft.TransportHeader, Offset: 2, Len: 2})
+// addPorts adds the set that toListedPort looks up.
+func addPorts(b *nft.Batch, table string, ports []uint16) {
+	b.KeySet(nft.Netdev, table, nft.KeySet{Name: setPorts, Key: []nft.Field{nft.Service}, Size: maxPorts})
+	var keys [][]byte
+	for _, p := range ports {
+		keys = append(keys, nft.Key(nft.Port(p)))
+	}
+	b.Elements(nft.Netdev, table, setPorts, keys)
+}
+
+var toListedPort = nft.In(setPorts, nft.Load{Base: nft.TransportHeader, Offset: 2, Len: 2})
 
 // ownerRules find the node that has a connection, if it is not this one.
 func (f family) ownerRules(b *nft.Batch, table string) {
@@ -181,7 +186,7 @@ func (f family) ownerRules(b *nft.Batch, table string) {
 		b.Rule(fam, table, chainTCP+f.Name, nft.Found(known+f.Name, f.flow()...), toOwner)
 		b.Rule(fam, table, chainErrors+f.Name, nft.Found(known+f.Name, f.quotedFlow()...), toOwner)
 	}
-	b.Rule(fam, table, chainTCP+f.Name, toSharedPort, nft.BySlot(setShares, slots.Slots, hashSeed, f.client()), toOwner)
+	b.Rule(fam, table, chainTCP+f.Name, toListedPort, nft.BySlot(setShares, slots.Slots, hashSeed, f.client()), toOwner)
 	inner := f.quotedFlow()[0]
 	inner.Len = f.client().Len
 	b.Rule(fam, table, chainErrors+f.Name, nft.BySlot(setShares, slots.Slots, hashSeed, inner), toOwner)

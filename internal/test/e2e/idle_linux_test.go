@@ -2,8 +2,12 @@ package e2e
 
 import (
 	"errors"
+	"fmt"
 	"net"
+	"net/netip"
 	"os"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -36,6 +40,55 @@ func TestTheLastBalancerTellsItsClientsWhenItStops(t *testing.T) {
 	listeners.Wait()
 	if left := s.tables("lb1"); left != "" {
 		t.Errorf("tables are left: %s", left)
+	}
+}
+
+func TestTheLastBalancerFinishesItsRequestsWhenItStops(t *testing.T) {
+	s := newSite(t)
+	s.configured("lb1", pairConf(""))
+	s.startApp("web1")
+	s.untilServedBy("web1")
+	requests := func() uint64 {
+		st, err := s.status("lb1")
+		s.must(err)
+		return st.Frontends[0].Requests
+	}
+	c := s.keepAlives(1)[0]
+	before := requests()
+	answered := make(chan error, 1)
+	go func() { _, err := c.get("/slow?ms=3000"); answered <- err }()
+	s.until("the request is under way", func() (bool, string) { n := requests(); return n > before, fmt.Sprint(n) })
+	s.signal("lb1", syscall.SIGTERM)
+	if err := <-answered; err != nil {
+		t.Errorf("a request that was under way: got %v, want its response", err)
+	}
+	s.must(s.ended("lb1"))
+	if l, err := s.hosts["lb1"].Listen("tcp", netip.AddrPortFrom(vip, 81)); err == nil {
+		l.Close()
+		t.Error("the VIP is left on the host")
+	}
+}
+
+func TestListenersAreToldWhenTwoOfThreeBalancersDieTogether(t *testing.T) {
+	testenv.ForFullCI(t)
+	s := newSite(t)
+	s.conf = strings.Replace(spreadConf(), "[[frontend]]\n", "[[frontend]]\nidle_timeout = \"10m\"\n", 1)
+	active := s.pair()
+	s.startLB("web3")
+	untilShared(s, threeBalancers...)
+	lost := slices.DeleteFunc(s.openClients(vip, s.addresses("192.168.42.%d", 24)), func(c *clientConn) bool { return c.carrier == active })
+	s.untilKnown(active, len(lost))
+	s.power(other(active), false)
+	s.power("web3", false)
+	deadline := time.Now().Add(testenv.Patience)
+	for _, c := range lost {
+		s.must(c.Conn.(*net.TCPConn).SetKeepAlive(false))
+		c.SetDeadline(deadline)
+	}
+	for _, c := range lost {
+		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("a client of %s got %v, want a reset", c.carrier, err)
+		}
 	}
 }
 
@@ -82,4 +135,52 @@ func TestIdleConnectionsWaitForTheLatePortOfTheirBalancer(t *testing.T) {
 			t.Errorf("a connection from before the reboot: got %v, want it kept", err)
 		}
 	}
+}
+
+// With spread, the active tells the clients of a backup that is cut off to reconnect. Those that were cut off, too, do not hear that.
+func TestABackupThatWasCutOffEndsOnlyTheConnectionsThatWereReset(t *testing.T) {
+	testenv.ForFullCI(t)
+	s := newSite(t)
+	s.conf = strings.Replace(spreadConf(), "[[frontend]]\n", "[[frontend]]\nidle_timeout = \"10m\"\n", 1)
+	active := s.pair()
+	backup := other(active)
+	s.untilSpread(active)
+	all := s.openClients(vip, s.addresses("192.168.42.%d", 24))
+	s.carriers(all)
+	carried := 0
+	for _, c := range all {
+		s.must(c.Conn.(*net.TCPConn).SetKeepAlive(false))
+		if c.carrier == backup {
+			carried++
+		}
+	}
+	untilCarries := func(want int) {
+		s.until(fmt.Sprint(backup, " carries ", want), func() (bool, string) {
+			st, err := s.status(backup)
+			if err != nil || len(st.Groups) == 0 || st.Groups[0].Spread == nil {
+				return false, fmt.Sprint(err)
+			}
+			own := st.Groups[0].Spread.Carriers[0]
+			return own.Connections == int64(want), fmt.Sprintf("%+v", own)
+		})
+	}
+	cutBackup := func() {
+		s.must(s.hosts[backup].PortDown())
+		time.Sleep(20 * time.Second) // the outage; its clients have then been silent long enough to be probed at once
+		s.must(s.hosts[backup].PortUp())
+	}
+	untilCarries(carried)
+	s.untilKnown(active, carried)
+
+	s.must(s.client.PortDown())
+	cutBackup()
+	time.Sleep(30 * time.Second) // the clients are late; eager keepalives would end their connections after 20 s
+	s.must(s.client.PortUp())
+	s.untilServedBy("web1", "web2")
+	s.checkConnections(all, "")
+
+	s.untilKnown(active, carried)
+	cutBackup()
+	untilCarries(0)
+	s.checkConnections(all, backup)
 }

@@ -37,6 +37,9 @@ func (d *Proxies) CloseHTTP3(vips []netip.Addr) { d.sendRelease(&ipc.Release{Clo
 // ProbeClients makes all proxies find out soon which of their connections to these VIPs are dead.
 func (d *Proxies) ProbeClients(vips []netip.Addr) { d.sendRelease(&ipc.Release{Probe: vips}) }
 
+// PingClients makes all proxies find out soon which clients of these VIPs have left, but keep those that do not answer.
+func (d *Proxies) PingClients(vips []netip.Addr) { d.sendRelease(&ipc.Release{Ping: vips}) }
+
 func (d *Proxies) sendRelease(m *ipc.Release) {
 	for _, p := range d.all() {
 		if !p.otherBuild() {

@@ -200,7 +200,7 @@ func (d *Proxies) all() []*proxy {
 func (d *Proxies) begin() {
 	if !d.current.runs {
 		d.current.runs = true
-		d.host.KeepAlive(d.current.Child, proxyGrace)
+		d.host.KeepAlive(d.current.Child, ProxyGrace)
 	}
 }
 

@@ -71,7 +71,7 @@ func (d *Proxies) Replace(id uint64, reloading bool, now time.Time) {
 	next.runs = true
 	d.next, d.replacement.id, d.replacement.began = next, id, now
 	d.host.Log.Info("replacing the proxy", "old", d.current.Child.PID.Load())
-	d.host.KeepAlive(next.Child, proxyGrace)
+	d.host.KeepAlive(next.Child, ProxyGrace)
 }
 
 // Reconcile lets a new proxy serve when it is ready, and gives it up if it takes too long. It also ends old proxies

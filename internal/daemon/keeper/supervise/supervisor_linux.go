@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// proxyGrace is how long the proxy may finish requests after the VIP has gone.
-	proxyGrace = 5 * time.Second
+	// ProxyGrace is how long the proxy may finish requests after the VIP has gone.
+	ProxyGrace = 5 * time.Second
 	// controlGrace limits the time for leaving the cluster.
 	controlGrace = 3 * time.Second
 )
@@ -62,7 +62,7 @@ func (s *Supervisor) Start() {
 		d.begin()
 	}
 	for _, p := range d.old {
-		s.host.KeepAlive(p.Child, proxyGrace)
+		s.host.KeepAlive(p.Child, ProxyGrace)
 	}
 }
 
