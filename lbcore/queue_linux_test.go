@@ -55,7 +55,14 @@ func TestAPOSTThatHasOnlyQueuedIsSentAfterItsClientHasLeft(t *testing.T) {
 				if body, err := io.ReadAll(r.Body); string(body) != "xxxxx" {
 					t.Fatalf("the app gets the body %q: %v", body, err)
 				}
-				l.after(serverTimeout, "the app's time ends, and the request gives up its place", client.readable)
+				l.after(halfCloseTimeout, "the app learns that the client has left", worker.hungUp)
+				l.dial().send(post(0))
+				testenv.Until(t, "the next request queues, as the app still works", func() bool { return !l.queueIsEmpty() })
+				worker.Close()
+				testenv.Until(t, "it gets the place", l.queueIsEmpty)
+				if n := l.counters(); n.Errors.BadGateway > 0 || n.Retries > 0 {
+					t.Errorf("the app's close counts as a failure: %+v", n)
+				}
 			})
 		}
 	}

@@ -104,14 +104,15 @@ func (x *exchange) spoolResponse() {
 	if !r.waiting || !r.pace.Large() || r.done || sender == noSocket {
 		return
 	}
-	rest := cmp.Or(r.body.Rest(), budget.UnknownRest)
 	switch {
 	case bursts:
 		r.growSpool(x.w, sender, budget.BurstRoom(loop.Buffered(sender)))
 	case !mayBeLive && r.spool == 0:
-		r.growSpool(x.w, sender, rest)
+		r.growSpool(x.w, sender, cmp.Or(r.body.Rest(), budget.UnknownRest))
 	}
-	foundNoRoom := r.spool == 0 && budget.EndsSoon(rest) // streams that never end may hold it all
+	// Streams that never end may hold all spools. The client's socket then helps a short download, but makes the app of a
+	// long one wait longer between its writes.
+	foundNoRoom := r.spool == 0 && int64(x.rec.out)+r.body.Rest() <= budget.UnknownRest
 	if client := x.c.ownSocket(); (mayBeLive || foundNoRoom) && !r.lags && !r.hasWholeSpool(x.w) && client != noSocket {
 		x.w.lagging.add(x.w, &r.readAhead, client)
 		r.limitUnsent(x.w, client)

@@ -57,15 +57,15 @@ func (b Budget) ConnectWindow(clients int64) int {
 	return int(min(max(int64(b)/16/(clients+1), MinAhead), MaxAhead))
 }
 
-// EndsSoon reports whether it pays to take a body off its sender early. A rest of 0 is unknown: that may be a live
+// endsSoon reports whether it pays to take a body off its sender early. A rest of 0 is unknown: that may be a live
 // stream, which a buffer only delays.
-func EndsSoon(rest int64) bool { return 0 < rest && rest <= longBody }
+func endsSoon(rest int64) bool { return 0 < rest && rest <= longBody }
 
 // Spool returns how much of a response to take off its backend, however slow the client is, so that a worker of the app
 // is free sooner. rest is what is still to come, and spooled is what the other responses were given.
 func (b Budget) Spool(used, spooled, rest int64) int {
 	wanted := min(rest, b.LargestSpool())
-	if !EndsSoon(rest) || spooled+wanted > b.spoolRoom() || b.Low(used) {
+	if !endsSoon(rest) || spooled+wanted > b.spoolRoom() || b.Low(used) {
 		return 0
 	}
 	return int(wanted)
@@ -106,7 +106,7 @@ func (t Progress) bounded(ahead int64) int {
 func (t Progress) firstWindow(rtt time.Duration) int {
 	far, fitsBuffers := rtt >= farRTT, t.Rest <= 2*int64(t.Share)
 	switch {
-	case EndsSoon(t.Rest) && (far || fitsBuffers):
+	case endsSoon(t.Rest) && (far || fitsBuffers):
 		return min(max(int(t.Rest), slowAhead), t.Share)
 	case far:
 		return t.bounded(farAhead)
