@@ -40,7 +40,8 @@ func (l *loop) beginShutdown() {
 	})
 }
 
-// lastStopLease is how long the VIPs may stay on the loopback interface. The keeper removes them once its proxies have ended.
+// lastStopLease is how long the VIPs stay on the loopback interface if the keeper is killed. It is renewed until the proxies
+// are told to end, which may wait for the drain of another group.
 const lastStopLease = 2 * supervise.ProxyGrace
 
 // release takes a group's VIPs off the network. If the last balancer stops, no successor will tell its clients. So the VIPs
@@ -60,13 +61,24 @@ func (l *loop) release(g *group, a election.Release) {
 
 // keepVIPsForProxies lets only the connections to these ports go on, until the group is closed. It runs in the group's queue.
 func (g *group) keepVIPsForProxies(ctx context.Context, ports []uint16) error {
-	if g.heldBack == nil {
-		table, err := g.host.holdBackClients(g.iface.current().Name, g.vips, ports)
-		if err != nil {
-			return err
-		}
-		g.heldBack = table
+	if g.heldBack != nil {
+		return nil
 	}
+	table, err := g.host.holdBackClients(g.iface.current().Name, g.vips, ports)
+	if err != nil {
+		return err
+	}
+	g.heldBack = table
+	g.node.goBackground(func(ctx context.Context) {
+		for renew := time.Tick(lastStopLease / 4); ; {
+			select {
+			case <-ctx.Done():
+				return
+			case <-renew:
+				_ = g.forwarding.kernel.HoldVIPs(ctx, lastStopLease) // the first call has reported what may fail
+			}
+		}
+	})
 	return g.forwarding.kernel.HoldVIPs(ctx, lastStopLease)
 }
 
