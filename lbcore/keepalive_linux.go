@@ -11,8 +11,7 @@ import (
 // keepalive of its listener, since this one would cut a client that is briefly offline.
 var drainKeepalive = loop.Keepalive{Idle: 15, Interval: 5, Probes: 4}
 
-// pingInterval is the time between the probes of Proxy.PingClients, in seconds. Each one that goes unanswered uses up one of
-// the listener's, so there must be few.
+// pingInterval is the time between the probes of Proxy.PingClients, in seconds.
 const pingInterval = 15
 
 // keepalive returns the settings of a connection that would otherwise have the usual ones.
@@ -21,7 +20,7 @@ func (k probeKind) keepalive(usual loop.Keepalive) loop.Keepalive {
 	case drainProbes:
 		return drainKeepalive
 	case pings:
-		return loop.Keepalive{Idle: min(usual.Idle, pingInterval), Interval: min(usual.Interval, pingInterval), Probes: usual.Probes}
+		return loop.Keepalive{Idle: min(usual.Idle, pingInterval), Interval: min(usual.Interval, pingInterval), Probes: loop.MaxProbes}
 	}
 	return usual
 }
@@ -58,6 +57,7 @@ func (c *client) adjustKeepalive() {
 	}
 	if kind == usualProbes {
 		delete(c.w.usualKeepalives, c)
+		usual.Probes = min(usual.Probes+loop.UnansweredProbes(int(c.fd)), loop.MaxProbes) // the kernel goes on counting them
 	}
 	if wanted := kind.keepalive(usual); wanted != present { // setting it again would use up a probe
 		wanted.Set(int(c.fd))

@@ -142,6 +142,10 @@ func TestABackupThatWasCutOffEndsOnlyTheConnectionsThatWereReset(t *testing.T) {
 	testenv.ForFullCI(t)
 	s := newSite(t)
 	s.conf = strings.Replace(spreadConf(), "[[frontend]]\n", "[[frontend]]\nidle_timeout = \"10m\"\n", 1)
+	for _, lb := range balancers { // a few pings must not use up such an allowance
+		s.netSysctl(lb, "ipv4/tcp_keepalive_time", "600")
+		s.netSysctl(lb, "ipv4/tcp_keepalive_probes", "2")
+	}
 	active := s.pair()
 	backup := other(active)
 	s.untilSpread(active)
@@ -174,7 +178,7 @@ func TestABackupThatWasCutOffEndsOnlyTheConnectionsThatWereReset(t *testing.T) {
 
 	s.must(s.client.PortDown())
 	cutBackup()
-	time.Sleep(30 * time.Second) // the clients are late; eager keepalives would end their connections after 20 s
+	time.Sleep(50 * time.Second) // the clients are later than the last ping; eager keepalives would end them after 20 s
 	s.must(s.client.PortUp())
 	s.untilServedBy("web1", "web2")
 	s.checkConnections(all, "")

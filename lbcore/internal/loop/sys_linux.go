@@ -256,6 +256,15 @@ type Keepalive struct {
 	Probes         int // how many may go unanswered
 }
 
+// MaxProbes is the kernel's limit for Keepalive.Probes.
+const MaxProbes = 127
+
+// UnansweredProbes returns how many probes in a row the peer of a TCP socket has left unanswered.
+func UnansweredProbes(fd int) int {
+	info, _ := tcpInfo(fd) // all is zero after an error
+	return int(info.Probes)
+}
+
 // KeepaliveOf returns the settings of a TCP socket, and zeros for any other descriptor.
 func KeepaliveOf(fd int) (k Keepalive) {
 	k.Idle, _ = unix.GetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE)
