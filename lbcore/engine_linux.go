@@ -230,7 +230,7 @@ type worker struct {
 
 	draining                 *atomic.Pointer[[]netip.Addr] // the proxy's
 	usualKeepalives          map[*client]loop.Keepalive    // what the clients that drain had before
-	probing                  *probing                      // nil unless Proxy.ProbeClients or PingClients is in force
+	probing                  [drainProbes + 1]probing      // by kind
 	lagging                  lagging                       // relays whose clients are behind
 	total, inFlight, tunnels atomic.Int64                  // client connections: see ConnCounts
 

@@ -16,11 +16,11 @@ const pingInterval = 15
 
 // keepalive returns the settings of a connection that would otherwise have the usual ones.
 func (k probeKind) keepalive(usual loop.Keepalive) loop.Keepalive {
-	switch k {
-	case drainProbes:
+	switch {
+	case k == drainProbes:
 		return drainKeepalive
-	case pings:
-		return loop.Keepalive{Idle: min(usual.Idle, pingInterval), Interval: min(usual.Interval, pingInterval), Probes: loop.MaxProbes}
+	case k == pings && usual.Idle > pingInterval: // otherwise the usual probes come soon enough
+		return loop.Keepalive{Idle: pingInterval, Interval: min(usual.Interval, pingInterval), Probes: loop.MaxProbes}
 	}
 	return usual
 }
@@ -34,12 +34,12 @@ func (e *engine) adjustKeepalives() {
 
 // probeKind returns how the client is to be probed now.
 func (c *client) probeKind() probeKind {
-	switch p := c.w.probing; {
+	switch {
 	case c.via.h3 != nil:
-	case c.draining():
+	case c.draining(), c.w.probing[drainProbes].has(c):
 		return drainProbes
-	case p != nil:
-		return p.addrs[loop.LocalAddr(int(c.fd)).Addr()]
+	case c.w.probing[pings].has(c):
+		return pings
 	}
 	return usualProbes
 }
@@ -67,11 +67,15 @@ func (c *client) adjustKeepalive() {
 // probeTime is how long Proxy.ProbeClients and Proxy.PingClients are in force: enough for drainKeepalive to end a dead connection.
 const probeTime = 45 * time.Second
 
-// probing has the local addresses whose clients one loop probes.
+// probing has the local addresses whose clients one loop probes in one way.
 type probing struct {
 	w     *worker
-	addrs map[netip.Addr]probeKind
+	addrs map[netip.Addr]bool
 	timer loop.Timer
+}
+
+func (p *probing) has(c *client) bool {
+	return p.addrs != nil && p.addrs[loop.LocalAddr(int(c.fd)).Addr()]
 }
 
 func (e *engine) probeClients(addrs []netip.Addr, kind probeKind) {
@@ -80,13 +84,14 @@ func (e *engine) probeClients(addrs []netip.Addr, kind probeKind) {
 	}
 	for _, w := range e.workers {
 		w.Post(func() {
-			if w.probing == nil {
-				w.probing = &probing{w: w, addrs: map[netip.Addr]probeKind{}}
+			p := &w.probing[kind]
+			if p.addrs == nil {
+				p.w, p.addrs = w, map[netip.Addr]bool{}
 			}
 			for _, a := range addrs {
-				w.probing.addrs[a] = max(w.probing.addrs[a], kind)
+				p.addrs[a] = true
 			}
-			w.Wheel.Set(&w.probing.timer, w.probing, w.Now()+probeTime)
+			w.Wheel.Set(&p.timer, p, w.Now()+probeTime)
 			w.visitClients(0, (*client).adjustKeepalive)
 		})
 	}
@@ -94,7 +99,7 @@ func (e *engine) probeClients(addrs []netip.Addr, kind probeKind) {
 
 // Expired implements loop.Expirer.
 func (p *probing) Expired() {
-	p.w.probing = nil
+	p.addrs = nil
 	p.w.visitClients(0, (*client).adjustKeepalive)
 }
 
