@@ -141,9 +141,10 @@ func (s *site) isCalm() bool {
 	return true
 }
 
+// checkAtRest watches for a minute, since failover may be damped for that long.
 func (s *site) checkAtRest() {
 	s.unserved = 0
-	if s.rests(election.DefaultHoldDown + time.Second); s.unserved > 0 || !s.isCalm() {
+	if s.rests(time.Minute); s.unserved > 0 || !s.isCalm() {
 		s.t.Fatalf("%d clients were not served at rest: %v", s.unserved, s)
 	}
 	lost := s.owner
