@@ -39,7 +39,7 @@ type platform struct {
 
 	listConnections  func(ctx context.Context, vips []netip.Addr) (map[handover.Flow]bool, error)
 	abortConnections func(ctx context.Context, vips []netip.Addr, which func(handover.Flow) bool) (int, error)
-	holdBackClients  func(device string, vips []netip.Addr, ports []uint16) (io.Closer, error)
+	holdBackClients  func(device string, vips []netip.Addr, finishing, stopped []uint16) (io.Closer, error)
 	countClosing     func(ctx context.Context, vips []netip.Addr) (int, error)
 	countUnfinished  func(ctx context.Context, vips []netip.Addr, ports []uint16) (int, error)
 	scanListeners    func(ports []status.Port, vips []netip.Addr) ([]status.ForeignListener, error)

@@ -3,10 +3,12 @@ package keeper
 import (
 	"context"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 )
@@ -49,8 +51,9 @@ const lastStopLease = 2 * supervise.ProxyGrace
 func (l *loop) release(g *group, a election.Release) {
 	ports := g.forwarding.cfg.Ports
 	if l.stopping && len(ports) > 0 && !g.forwarding.out.Carries && !g.hasSuccessor() { // with spread they are there already
+		stopped := portsStoppedByRelease(l.reloads.InEffect().Config.Frontends)
 		g.enqueue(func(ctx context.Context) event {
-			if err := g.keepVIPsForProxies(ctx, ports); err != nil {
+			if err := g.keepVIPsForProxies(ctx, ports, stopped); err != nil {
 				g.log.Info("clients that only listen may not learn that this balancer has stopped", "err", err)
 			}
 			return nil
@@ -59,12 +62,22 @@ func (l *loop) release(g *group, a election.Release) {
 	g.startAction(a)
 }
 
-// keepVIPsForProxies lets only the connections to these ports go on, until the group is closed. It runs in the group's queue.
-func (g *group) keepVIPsForProxies(ctx context.Context, ports []uint16) error {
+// portsStoppedByRelease returns the ports of modes forward and udp. Those of mode nat work as long as packets arrive.
+func portsStoppedByRelease(frontends []settings.Frontend) (ports []uint16) {
+	for _, f := range frontends {
+		if !f.Connects() && !f.NAT() {
+			ports = append(ports, f.Addr().Port())
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(ports)))
+}
+
+// keepVIPsForProxies lets the connections to the finishing ports go on, until the group is closed. It runs in the group's queue.
+func (g *group) keepVIPsForProxies(ctx context.Context, finishing, stopped []uint16) error {
 	if g.heldBack != nil {
 		return nil
 	}
-	table, err := g.host.holdBackClients(g.iface.current().Name, g.vips, ports)
+	table, err := g.host.holdBackClients(g.iface.current().Name, g.vips, finishing, stopped)
 	if err != nil {
 		return err
 	}

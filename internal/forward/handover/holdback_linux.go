@@ -10,10 +10,12 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 )
 
-// HoldBack lets only established TCP connections to these ports reach the VIPs through a device, until the result is closed.
-// It is for a host that keeps the VIPs only to end such connections. All other clients get no refusal, so they try again,
-// and reach the next owner of the VIPs.
-func HoldBack(device string, vips []netip.Addr, ports []uint16) (io.Closer, error) {
+const setStopped = "stopped"
+
+// HoldBack drops what a host would refuse that keeps the VIPs only to end its connections, until the result is closed.
+// These are new connections to the ports that are finishing, and all TCP and UDP to those that have stopped. Such clients
+// try again, and reach the next owner of the VIPs.
+func HoldBack(device string, vips []netip.Addr, finishing, stopped []uint16) (io.Closer, error) {
 	conn, err := nft.Open()
 	if err != nil {
 		return nil, fmt.Errorf("handover: %w", err)
@@ -23,13 +25,14 @@ func HoldBack(device string, vips []netip.Addr, ports []uint16) (io.Closer, erro
 		b.Table(nft.Netdev, name, p.Transient())
 		b.Chain(nft.Netdev, name, nft.Chain{Name: chainIngress, Hook: nft.HookIngress, Device: device})
 		b.SubChain(nft.Netdev, name, chainTCP)
-		b.Rule(nft.Netdev, name, chainTCP, nft.SYN, nft.Drop)
-		addPorts(b, name, ports)
-		b.Rule(nft.Netdev, name, chainTCP, toListedPort, nft.Accept)
-		b.Rule(nft.Netdev, name, chainTCP, nft.Drop)
+		addPorts(b, name, setPorts, finishing)
+		addPorts(b, name, setStopped, stopped)
+		b.Rule(nft.Netdev, name, chainTCP, nft.SYN, toPortIn(setPorts), nft.Drop)
+		b.Rule(nft.Netdev, name, chainTCP, toPortIn(setPorts), nft.Accept) // its number may have stopped for UDP
+		b.Rule(nft.Netdev, name, chainTCP, toPortIn(setStopped), nft.Drop)
 		for _, vip := range unmapped(vips) {
 			b.Rule(nft.Netdev, name, chainIngress, familyOf(vip).to(vip, unix.IPPROTO_TCP), nft.Goto(chainTCP))
-			b.Rule(nft.Netdev, name, chainIngress, familyOf(vip).to(vip, unix.IPPROTO_UDP), nft.Drop)
+			b.Rule(nft.Netdev, name, chainIngress, familyOf(vip).to(vip, unix.IPPROTO_UDP), toPortIn(setStopped), nft.Drop)
 		}
 	})
 	if err != nil {

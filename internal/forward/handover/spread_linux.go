@@ -36,7 +36,7 @@ import (
 
 // spreadSets adds the sets that rules look up. Both address families use them.
 func spreadSets(b *nft.Batch, table string, s Spread) {
-	addPorts(b, table, s.Ports)
+	addPorts(b, table, setPorts, s.Ports)
 	b.KeySet(nft.Netdev, table, nft.KeySet{Name: setSlots, Key: []nft.Field{nft.Number}, Size: 2 * slots.Slots}) // room for old and new ones
 	if s.Peers == nil {
 		addSlots(b, table, s.Slots)
@@ -56,7 +56,7 @@ func addSlots(b *nft.Batch, table string, slots []uint32) {
 func (f family) assignRules(b *nft.Batch, table string) {
 	b.SubChain(nft.Netdev, table, chainAssign+f.Name)
 	b.Rule(nft.Netdev, table, chainTCP+f.Name, nft.SYN,
-		toListedPort,
+		toPortIn(setPorts),
 		nft.InSlots(setSlots, slots.Slots, hashSeed, f.client()),
 		nft.DeleteFrom(setLocal+f.Name, f.flow()...),
 		nft.Goto(chainAssign+f.Name))
@@ -159,24 +159,26 @@ func (f family) shareRules(b *nft.Batch, table string) {
 	b.SubChain(fam, table, chainAssign+f.Name)
 	b.SubChain(fam, table, chainOwner+f.Name)
 	b.Rule(fam, table, chainTCP+f.Name, nft.SYN, nft.ForgetFlow(setAssigned+f.Name, f.flow()...))
-	b.Rule(fam, table, chainTCP+f.Name, nft.SYN, toListedPort,
+	b.Rule(fam, table, chainTCP+f.Name, nft.SYN, toPortIn(setPorts),
 		nft.BySlot(setShares, slots.Slots, hashSeed, f.client()),
 		nft.DeleteFrom(setLocal+f.Name, f.flow()...),
 		nft.Remember(setAssigned+f.Name, f.flow()...),
 		nft.Goto(chainAssign+f.Name))
 }
 
-// addPorts adds the set that toListedPort looks up.
-func addPorts(b *nft.Batch, table string, ports []uint16) {
-	b.KeySet(nft.Netdev, table, nft.KeySet{Name: setPorts, Key: []nft.Field{nft.Service}, Size: maxPorts})
+// addPorts adds a set for toPortIn.
+func addPorts(b *nft.Batch, table, set string, ports []uint16) {
+	b.KeySet(nft.Netdev, table, nft.KeySet{Name: set, Key: []nft.Field{nft.Service}, Size: maxPorts})
 	var keys [][]byte
 	for _, p := range ports {
 		keys = append(keys, nft.Key(nft.Port(p)))
 	}
-	b.Elements(nft.Netdev, table, setPorts, keys)
+	b.Elements(nft.Netdev, table, set, keys)
 }
 
-var toListedPort = nft.In(setPorts, nft.Load{Base: nft.TransportHeader, Offset: 2, Len: 2})
+func toPortIn(set string) nft.Part {
+	return nft.In(set, nft.Load{Base: nft.TransportHeader, Offset: 2, Len: 2})
+}
 
 // ownerRules find the node that has a connection, if it is not this one.
 func (f family) ownerRules(b *nft.Batch, table string) {
@@ -186,7 +188,7 @@ func (f family) ownerRules(b *nft.Batch, table string) {
 		b.Rule(fam, table, chainTCP+f.Name, nft.Found(known+f.Name, f.flow()...), toOwner)
 		b.Rule(fam, table, chainErrors+f.Name, nft.Found(known+f.Name, f.quotedFlow()...), toOwner)
 	}
-	b.Rule(fam, table, chainTCP+f.Name, toListedPort, nft.BySlot(setShares, slots.Slots, hashSeed, f.client()), toOwner)
+	b.Rule(fam, table, chainTCP+f.Name, toPortIn(setPorts), nft.BySlot(setShares, slots.Slots, hashSeed, f.client()), toOwner)
 	inner := f.quotedFlow()[0]
 	inner.Len = f.client().Len
 	b.Rule(fam, table, chainErrors+f.Name, nft.BySlot(setShares, slots.Slots, hashSeed, inner), toOwner)

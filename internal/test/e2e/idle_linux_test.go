@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -67,6 +68,39 @@ func TestTheLastBalancerFinishesItsRequestsWhenItStops(t *testing.T) {
 		l.Close()
 		t.Error("the VIP is left on the host")
 	}
+}
+
+func TestHTTP3AndNATGoOnWhileTheLastBalancerFinishes(t *testing.T) {
+	s := newSite(t)
+	cert, keyFile := filepath.Join(t.TempDir(), "www.pem"), s.keyFile("balancer.key", key('a'))
+	roots := tlsFile(t, cert, 1)
+	s.serveWho("web2")
+	s.configured("lb1", pairConf(fmt.Sprintf("balancer_key_file = %q", keyFile))+fmt.Sprintf(`
+[[frontend]]
+listen = ":443"
+pool = "web"
+http3 = true
+tls.certificates = [%q]
+[[frontend]]
+listen = ":7"
+mode = "nat"
+pool = "echo"
+[pool.echo]
+backends = ["192.168.42.22:7000"]
+check.tcp = true
+`, cert))
+	s.startApp("web1")
+	s.untilServedBy("web1")
+	s.untilTranslates(1, "lb1")
+	translated, end := s.openWho("tcp", vip, 2), s.http3Client(roots).upload()
+	s.signal("lb1", syscall.SIGTERM)
+	s.until("new clients are held back", func() (bool, string) { all := s.tables("lb1"); return strings.Contains(all, "hold_"), all })
+	s.checkWho("during the stop", translated)
+	s.wantWho(s.openWho("tcp", vip, 2), vip.String(), "web2")
+	if err := end(); err != nil {
+		t.Errorf("an upload over HTTP/3: got %v, want its response", err)
+	}
+	s.must(s.ended("lb1"))
 }
 
 func TestListenersAreToldWhenTwoOfThreeBalancersDieTogether(t *testing.T) {
