@@ -92,9 +92,9 @@ func (e *engine) spool(rest int64, own int) int {
 }
 
 // lagRoom returns how much can now wait in the socket of one lagging client.
-func (e *engine) lagRoom() int {
+func (e *engine) lagRoom(live bool) int {
 	b, used := e.spoolBudget()
-	return b.LagRoom(used, e.laggingRelays.Load())
+	return b.LagRoom(used, e.laggingRelays.Load(), live)
 }
 
 // refuse reports whether a new connection must be refused, and counts it.

@@ -16,7 +16,7 @@ type readAhead struct {
 	pace  budget.Pace
 	spool int // see budget.Budget.Spool
 
-	live  bool // see exchange.treatsAsLive
+	live  bool // a tunnel, or see exchange.treatsAsLive
 	burst budget.Burst
 	lags  bool // see lagging
 
@@ -72,7 +72,7 @@ func (r *relay) readLimit(w *worker, moved uint64, sender, receiver int) int {
 func (r *readAhead) limitUnsent(w *worker, receiver int) {
 	limit := r.pace.Ahead(w.engine.readAheadShare())
 	if r.lags {
-		limit = max(limit, w.engine.lagRoom()-r.spool)
+		limit = max(limit, w.engine.lagRoom(r.live)-r.spool)
 	}
 	loop.LimitUnsent(receiver, limit)
 }
@@ -99,21 +99,20 @@ func (x *exchange) treatsAsLive() bool {
 // spoolResponse makes room for what the client does not take yet.
 func (x *exchange) spoolResponse() {
 	r, sender := &x.toClient, x.up.ownSocket()
-	mayBeLive := r.live || x.tunnel.open
-	bursts := mayBeLive && r.burst.Lasts(x.w.Now(), x.up.readable)
+	bursts := r.live && r.burst.Lasts(x.w.Now(), x.up.readable)
 	if !r.waiting || !r.pace.Large() || r.done || sender == noSocket {
 		return
 	}
 	switch {
 	case bursts:
 		r.growSpool(x.w, sender, budget.BurstRoom(loop.Buffered(sender)))
-	case !mayBeLive && r.spool == 0:
+	case !r.live && r.spool == 0:
 		r.growSpool(x.w, sender, cmp.Or(r.body.Rest(), budget.UnknownRest))
 	}
-	// Streams that never end may hold all spools. The client's socket then helps a short download, but makes the app of a
-	// long one wait longer between its writes.
-	foundNoRoom := r.spool == 0 && int64(x.rec.out)+r.body.Rest() <= budget.UnknownRest
-	if client := x.c.ownSocket(); (mayBeLive || foundNoRoom) && !r.lags && !r.hasWholeSpool(x.w) && client != noSocket {
+	// Streams that never end may hold all spools. The client's socket then takes the end of a download. Used sooner, it would
+	// not free the app sooner, but make it wait longer between its writes.
+	foundNoRoom := r.spool == 0 && r.body.Rest() <= budget.UnknownRest
+	if client := x.c.ownSocket(); (r.live || foundNoRoom) && !r.lags && !r.hasWholeSpool(x.w) && client != noSocket {
 		x.w.lagging.add(x.w, &r.readAhead, client)
 		r.limitUnsent(x.w, client)
 	}

@@ -32,7 +32,7 @@ func (x *exchange) openTunnel() {
 	if x.pipelined {
 		x.toBackend.out, x.in, x.pipelined = x.in, nil, false
 	}
-	x.tunnel = tunnel{open: true}
+	x.tunnel, x.toClient.live = tunnel{open: true}, true
 	if !x.raw {
 		x.countLatency()
 	}

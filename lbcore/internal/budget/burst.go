@@ -41,10 +41,15 @@ func BurstRoom(waiting int64) int64 {
 }
 
 // LagRoom returns how much may wait for each of so many clients that are behind. Their streams may never end, so they share
-// a room of their own, and leave that of the spools to downloads.
-func (b Budget) LagRoom(used, lagging int64) int {
+// a room of their own, and leave that of the spools to downloads. What is not live gets more, since it would otherwise hold
+// a worker of the app.
+func (b Budget) LagRoom(used, lagging int64, live bool) int {
 	if b.Low(used) {
 		return 0
 	}
-	return int(min(b.spoolRoom()/2/max(lagging, 1), b.LargestSpool()))
+	room := int64(b) / 8
+	if live {
+		room /= 4
+	}
+	return int(min(room/max(lagging, 1), b.LargestSpool()))
 }

@@ -28,11 +28,13 @@ func TestABurstGetsAllTheRoomOnlyIfNoUsualStreamIsSoFast(t *testing.T) {
 func TestClientsThatLagShareOneRoom(t *testing.T) {
 	for _, b := range []Budget{64 << 20, 1 << 30, 8 << 30} {
 		for _, lagging := range []int64{1, 20, 200, 10000} {
-			if room := int64(b.LagRoom(0, lagging)); room == 0 || room > maxSpool || room*lagging > int64(b)/32 {
-				t.Errorf("with %d MiB, each of %d clients gets %d bytes", b>>20, lagging, room)
+			for live, all := range map[bool]int64{true: int64(b) / 32, false: int64(b) / 8} {
+				if room := int64(b.LagRoom(0, lagging, live)); room != min(all/lagging, b.LargestSpool()) {
+					t.Errorf("with %d MiB, each of %d clients (live: %v) gets %d bytes", b>>20, lagging, live, room)
+				}
 			}
 		}
-		if room := b.LagRoom(int64(b), 1); room != 0 {
+		if room := b.LagRoom(int64(b), 1, false); room != 0 {
 			t.Errorf("with no memory left, a client gets %d bytes", room)
 		}
 	}
