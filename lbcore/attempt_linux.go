@@ -198,10 +198,6 @@ func (x *exchange) idleConn(b *Backend) *upstream {
 
 // failed handles a failed attempt, as decideRetry says.
 func (x *exchange) failed(kind failureKind, err error) {
-	if x.closePassed && kind == connClosed { // the app has let go, which is no failure
-		x.giveUpClient()
-		return
-	}
 	u := x.up
 	b := u.b
 	code := u.resetCode()

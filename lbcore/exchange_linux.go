@@ -78,7 +78,6 @@ type requestState struct {
 	lastActivity      time.Duration // when the client last sent or took something
 	halfCloseDeadline time.Duration // when a client that closed its sending side is given up
 	leftInQueue       bool          // the client had closed its side while the request was queued
-	closePassed       bool          // see passCloseOn
 
 	tunnel tunnel
 	rec    logRecord
@@ -191,9 +190,22 @@ func (x *exchange) arm() {
 	}
 }
 
+// armHalfClose bounds the wait of a client that has closed its sending side, and may have left.
+func (x *exchange) armHalfClose() {
+	if x.halfCloseDeadline == 0 {
+		x.halfCloseDeadline = x.w.Now() + x.view.cfg.Timeouts.HalfClose
+	}
+	x.leftInQueue = x.leftInQueue || x.queued.queue != nil
+	if x.leftInQueue && x.outlivesClient() { // it keeps its place until the app is done, or the next one would exceed maxconn
+		x.w.Wheel.Stop(&x.c.timer)
+	} else {
+		x.w.Wheel.Set(&x.c.timer, x.c, x.halfCloseDeadline)
+	}
+}
+
 // clientTimeout is called when the client may have taken too long.
 func (x *exchange) clientTimeout() {
-	if x.clientKeepsUp() || x.passCloseOn() {
+	if x.clientKeepsUp() {
 		return
 	}
 	x.delivery = delivery{}
@@ -202,19 +214,14 @@ func (x *exchange) clientTimeout() {
 		return
 	}
 	if x.clientPending() || x.responseStarted || x.c.eof {
-		x.giveUpClient()
+		x.rec.setTermination(byClientTimeout, x.logPhase(), "client_timeout")
+		x.c.resetAtClose() // otherwise the kernel would keep the unread response in memory
+		x.c.abort()
 		return
 	}
 	x.c.count().headerTime.Add(1)
 	x.rec.setTermination(byClientTimeout, inData, "client_timeout")
 	x.fail(408)
-}
-
-// giveUpClient ends the request of a client that is too slow, or has left.
-func (x *exchange) giveUpClient() {
-	x.rec.setTermination(byClientTimeout, x.logPhase(), "client_timeout")
-	x.c.resetAtClose() // otherwise the kernel would keep the unread response in memory
-	x.c.abort()
 }
 
 // mayKeepAlive reports whether the client's connection may stay open after this response. If we want to close it, but the

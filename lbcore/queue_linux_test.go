@@ -3,6 +3,7 @@ package lbcore_test
 import (
 	"fmt"
 	"io"
+	"strings"
 	"testing"
 	"time"
 
@@ -55,14 +56,7 @@ func TestAPOSTThatHasOnlyQueuedIsSentAfterItsClientHasLeft(t *testing.T) {
 				if body, err := io.ReadAll(r.Body); string(body) != "xxxxx" {
 					t.Fatalf("the app gets the body %q: %v", body, err)
 				}
-				l.after(halfCloseTimeout, "the app learns that the client has left", worker.hungUp)
-				l.dial().send(post(0))
-				testenv.Until(t, "the next request queues, as the app still works", func() bool { return !l.queueIsEmpty() })
-				worker.Close()
-				testenv.Until(t, "it gets the place", l.queueIsEmpty)
-				if n := l.counters(); n.Errors.BadGateway > 0 || n.Retries > 0 {
-					t.Errorf("the app's close counts as a failure: %+v", n)
-				}
+				l.after(serverTimeout, "the app's time ends, and the request gives up its place", client.readable)
 			})
 		}
 	}
@@ -85,6 +79,18 @@ func TestAPOSTThatHasOnlyQueuedOutlivesAReset(t *testing.T) {
 	_, err := worker.request()
 	must(t, err)
 	worker.send(okResponse)
+	testenv.Until(t, "its place is free", func() bool { return lbcore.Held(l.Proxy) == lbcore.Holdings{} })
+}
+
+func TestAPOSTThatHasQueuedGetsNoInterimResponse(t *testing.T) {
+	l, client, worker := leftInQueue(t, post(5), "")
+	worker.send(okResponse)
+	_, err := worker.request()
+	must(t, err)
+	worker.send("HTTP/1.1 100 Continue\r\n\r\n" + okResponse)
+	if got, err := io.ReadAll(client); !strings.HasPrefix(string(got), "HTTP/1.1 200") {
+		t.Errorf("a client that may have left gets %q: %v", got, err)
+	}
 	testenv.Until(t, "its place is free", func() bool { return lbcore.Held(l.Proxy) == lbcore.Holdings{} })
 }
 

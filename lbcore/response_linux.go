@@ -207,7 +207,9 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 		}
 	}
 	framing := r.Framing(p)
-	out = http1.AppendResponse(out, p, &r)
+	if final || !x.leftInQueue { // a client that has left would respond with a reset, and that would free the request's place
+		out = http1.AppendResponse(out, p, &r)
+	}
 	class := min(p.Status/100, 5)
 	x.c.count().responses[class].Add(1)
 	x.up.count().responses[class].Add(1)

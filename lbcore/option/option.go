@@ -61,7 +61,7 @@ type FrontendTimeouts struct {
 	// Client bounds each wait for the client to send more of a body or to take more of a response.
 	Client time.Duration `json:"client_timeout" toml:"client_timeout" default:"30s" min:"100ms" max:"24h" only:"http"`
 	// HalfClose is how long a client that closed its sending side may still wait for its response to begin.
-	// For a queued request that is not safe to repeat, such as a POST, it counts from when the request is sent.
+	// It does not apply to a request that is not safe to repeat, such as a POST, if its client closes while it is queued.
 	HalfClose time.Duration `json:"half_close_timeout" toml:"half_close_timeout" default:"2s" min:"10ms" max:"24h" only:"http"`
 	// Tunnel bounds the time without traffic in either direction; then the connection is closed.
 	// It is for connections of lbcore.ModeTCP or upgraded to another protocol, and for gRPC calls whose client may
