@@ -14,14 +14,15 @@ func TestE15OnlyAServiceThatKeepsCrashingAloneLosesTheVIP(t *testing.T) {
 	series := []struct {
 		name     string
 		down, up span
-		onBoth   bool
+		onBoth   int // so many of the first failures
 		survives int
 	}{
-		{"long failures", span{2600 * ms, 3 * s}, span{0, 55 * s}, false, 2},
-		{"long failures, but seldom", span{2600 * ms, 3 * s}, span{61 * s, 90 * s}, false, 10},
-		{"short failures, most of the time", span{s, 2400 * ms}, span{0, 1900 * ms}, false, 2},
-		{"short failures now and then", span{0, 2400 * ms}, span{5 * s, 30 * s}, false, 10},
-		{"failures on both hosts", span{0, 3 * s}, span{0, 30 * s}, true, 10},
+		{"long failures", span{2600 * ms, 3 * s}, span{0, 55 * s}, 0, 2},
+		{"long failures, but seldom", span{2600 * ms, 3 * s}, span{61 * s, 90 * s}, 0, 10},
+		{"short failures, most of the time", span{s, 2400 * ms}, span{0, 1900 * ms}, 0, 2},
+		{"short failures now and then", span{0, 2400 * ms}, span{5 * s, 30 * s}, 0, 10},
+		{"failures on both hosts", span{0, 3 * s}, span{0, 30 * s}, 10, 10},
+		{"long failures, the first on both hosts", span{2600 * ms, 3 * s}, span{0, 55 * s}, 1, 3},
 	}
 	for seed := range uint64(60) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -40,9 +41,9 @@ func TestE15OnlyAServiceThatKeepsCrashingAloneLosesTheVIP(t *testing.T) {
 		tc := series[seed%uint64(len(series))]
 		survived := 0
 		for ; survived < 10; survived++ {
-			if spend(draw(tc.down), down, up); tc.onBoth {
+			if spend(draw(tc.down), down, up); survived < tc.onBoth {
 				spend(draw(span{0, 10 * s}), down, down)
-				spend(draw(span{0, 3 * s}), down, up)
+				spend(draw(tc.down), down, up)
 			}
 			if m.state != Active {
 				break
