@@ -82,13 +82,13 @@ func TestAPOSTThatHasOnlyQueuedOutlivesAReset(t *testing.T) {
 	testenv.Until(t, "its place is free", func() bool { return lbcore.Held(l.Proxy) == lbcore.Holdings{} })
 }
 
-func TestAPOSTThatHasQueuedGetsNoInterimResponse(t *testing.T) {
+func TestAPOSTThatHasQueuedDoesNotGetTheFirstInterimResponse(t *testing.T) {
 	l, client, worker := leftInQueue(t, post(5), "")
 	worker.send(okResponse)
 	_, err := worker.request()
 	must(t, err)
-	worker.send("HTTP/1.1 100 Continue\r\n\r\n" + okResponse)
-	if got, err := io.ReadAll(client); !strings.HasPrefix(string(got), "HTTP/1.1 200") {
+	worker.send("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 102 Processing\r\n\r\n" + okResponse)
+	if got, err := io.ReadAll(client); !strings.HasPrefix(string(got), "HTTP/1.1 102") {
 		t.Errorf("a client that may have left gets %q: %v", got, err)
 	}
 	testenv.Until(t, "its place is free", func() bool { return lbcore.Held(l.Proxy) == lbcore.Holdings{} })

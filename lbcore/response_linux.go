@@ -207,7 +207,9 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 		}
 	}
 	framing := r.Framing(p)
-	if final || !x.leftInQueue { // a client that has left would respond with a reset, and that would free the request's place
+	// A client that has left responds with a reset, which ends its request. That must not follow from a mere "100 Continue",
+	// but must end an app that reports its progress for ever.
+	if final || !x.leftInQueue || x.interim > 1 {
 		out = http1.AppendResponse(out, p, &r)
 	}
 	class := min(p.Status/100, 5)
