@@ -300,7 +300,7 @@ func ChangedKeepalives(p *Proxy) (drained, pinged int) {
 		switch loop.KeepaliveOf(int(c.fd)) {
 		case drainKeepalive:
 			drained++
-		case loop.Keepalive{Idle: pingInterval, Interval: pingInterval, Probes: loop.MaxProbes}:
+		case pingKeepalive:
 			pinged++
 		}
 	})

@@ -11,16 +11,16 @@ import (
 // keepalive of its listener, since this one would cut a client that is briefly offline.
 var drainKeepalive = loop.Keepalive{Idle: 15, Interval: 5, Probes: 4}
 
-// pingInterval is the time between the probes of Proxy.PingClients, in seconds.
-const pingInterval = 15
+// pingKeepalive is that of Proxy.PingClients.
+var pingKeepalive = loop.Keepalive{Idle: 2, Interval: 2, Probes: loop.MaxProbes}
 
 // keepalive returns the settings of a connection that would otherwise have the usual ones.
 func (k probeKind) keepalive(usual loop.Keepalive) loop.Keepalive {
-	switch {
-	case k == drainProbes:
+	switch k {
+	case drainProbes:
 		return drainKeepalive
-	case k == pings && usual.Idle > pingInterval: // otherwise the usual probes come soon enough
-		return loop.Keepalive{Idle: pingInterval, Interval: min(usual.Interval, pingInterval), Probes: loop.MaxProbes}
+	case pings:
+		return pingKeepalive
 	}
 	return usual
 }
@@ -64,8 +64,12 @@ func (c *client) adjustKeepalive() {
 	}
 }
 
-// probeTime is how long Proxy.ProbeClients and Proxy.PingClients are in force: enough for drainKeepalive to end a dead connection.
-const probeTime = 45 * time.Second
+// probeTime is how long each kind is in force.
+var probeTime = [...]time.Duration{
+	drainProbes: 45 * time.Second, // enough to end a dead connection
+	// A later ping could meet another outage, at whose end the client's answer goes to a host that resets it.
+	pings: 3 * time.Second,
+}
 
 // probing has the local addresses whose clients one loop probes in one way.
 type probing struct {
@@ -91,7 +95,7 @@ func (e *engine) probeClients(addrs []netip.Addr, kind probeKind) {
 			for _, a := range addrs {
 				p.addrs[a] = true
 			}
-			w.Wheel.Set(&p.timer, p, w.Now()+probeTime)
+			w.Wheel.Set(&p.timer, p, w.Now()+probeTime[kind])
 			w.visitClients(0, (*client).adjustKeepalive)
 		})
 	}

@@ -31,13 +31,13 @@ func TestClientsAreProbedOftenOnlyInADrainOrWithoutTheirAddress(t *testing.T) {
 		{"a drain of theirs", func() { l.DrainTo(own) }, many + 1, 0},
 		{"its end", l.Resume, 0, 0},
 		{"the address is gone", func() { l.ProbeClients(own); l.Resume() }, many + 1, 0},
-		{"a ping meanwhile", func() { l.advance(30 * time.Second); l.PingClients(own) }, many + 1, 0},
-		{"it does not prolong the probes", func() { l.advance(16 * time.Second) }, 0, many + 1},
-		{"they have survived", func() { l.advance(30 * time.Second) }, 0, 0},
+		{"a ping meanwhile", func() { l.advance(44 * time.Second); l.PingClients(own) }, many + 1, 0},
+		{"it does not prolong the probes", func() { l.advance(2 * time.Second) }, 0, many + 1},
+		{"they have survived", func() { l.advance(2 * time.Second) }, 0, 0},
 		{"a ping", func() { l.PingClients(own) }, 0, many + 1},
 		{"a drain meanwhile", l.Drain, many + 1, 0},
 		{"the end of that drain", l.Resume, 0, many + 1},
-		{"the end of the pings", func() { l.advance(46 * time.Second) }, 0, 0},
+		{"the end of the pings", func() { l.advance(4 * time.Second) }, 0, 0},
 	} {
 		step.do()
 		testenv.Until(t, step.what, func() (bool, string) {

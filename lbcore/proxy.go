@@ -345,7 +345,7 @@ func (p *Proxy) Resume() {
 // their clients may have moved to another host, so that dead connections do not hold their backends for long.
 func (p *Proxy) ProbeClients(addrs ...netip.Addr) { p.engine.probeClients(addrs, drainProbes) }
 
-// PingClients sends the silent TCP clients of these addresses a keepalive probe every 15 s, for the next 45 s. A client that has
+// PingClients sends the silent TCP clients of these addresses one or two keepalive probes, within the next 3 s. A client that has
 // left answers with a reset. Unlike [Proxy.ProbeClients], it keeps those that do not answer, since the way to them may be down.
 func (p *Proxy) PingClients(addrs ...netip.Addr) { p.engine.probeClients(addrs, pings) }
 

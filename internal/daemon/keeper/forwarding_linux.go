@@ -90,7 +90,7 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 	if out.Plan.Active && !before.Plan.Active { // a peer may have reset its clients meanwhile, and have gone without a report
 		g.pingSoon(now)
 	}
-	l.pingIfDue(g, now)
+	l.pingIfDue(g, now, in.CutOff)
 	if out.Report != nil {
 		l.peers.Broadcast(peers.Message{Group: g.name, Spread: out.Report})
 	}

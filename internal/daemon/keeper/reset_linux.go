@@ -63,8 +63,13 @@ func (l *loop) pingIfReset(g *group, before, now peers.Reset) {
 	}
 }
 
-func (l *loop) pingIfDue(g *group, now time.Time) {
-	if !g.pingAt.IsZero() && now.After(g.pingAt) {
+// pingIfDue begins the delay anew while this node is cut off.
+func (l *loop) pingIfDue(g *group, now time.Time, cutOff bool) {
+	switch {
+	case g.pingAt.IsZero():
+	case cutOff:
+		g.pingAt = now.Add(pingDelay)
+	case now.After(g.pingAt):
 		g.pingAt = time.Time{}
 		l.supervisor.Proxies.PingClients(g.vips)
 	}

@@ -267,6 +267,20 @@ func TestRuleABalancerPingsTheClientsThatAPeerHasReset(t *testing.T) {
 	})
 }
 
+// The ping could leave when the link returns, and its answer would meet a peer that does not forward yet.
+func TestRuleABalancerPingsNoClientWhileItIsCutOff(t *testing.T) {
+	atSite(t, layout{vip: "spread = true"}, func(t *testing.T, s *site) {
+		s.lb2.front = dead
+		s.run(8 * time.Second)
+		s.lb2.front, s.lb2.proxy.pings = port{}, 0
+		s.run(time.Second) // a ping is due in two more
+		s.lb2.front = dead
+		if s.run(10 * time.Second); s.lb2.proxy.pings > 0 {
+			t.Errorf("got %d pings, want none", s.lb2.proxy.pings)
+		}
+	})
+}
+
 // The peer cannot report that it has reset them.
 func TestRuleABalancerPingsItsClientsWhenItReturnsToADeadPeer(t *testing.T) {
 	atSite(t, layout{}, func(t *testing.T, s *site) {

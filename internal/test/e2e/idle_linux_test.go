@@ -204,7 +204,7 @@ func TestABackupThatWasCutOffEndsOnlyTheConnectionsThatWereReset(t *testing.T) {
 	}
 	cutBackup := func() {
 		s.must(s.hosts[backup].PortDown())
-		time.Sleep(20 * time.Second) // the outage; its clients have then been silent long enough to be probed at once
+		time.Sleep(20 * time.Second) // the outage; its clients have then been silent long enough for any probe
 		s.must(s.hosts[backup].PortUp())
 	}
 	untilCarries(carried)
