@@ -273,7 +273,7 @@ func TestRuleABalancerPingsNoClientWhileItIsCutOff(t *testing.T) {
 		s.lb2.front = dead
 		s.run(8 * time.Second)
 		s.lb2.front, s.lb2.proxy.pings = port{}, 0
-		s.run(time.Second) // a ping is due in two more
+		s.until("a ping is planned", func() bool { return !s.lb2.pingAt.IsZero() })
 		s.lb2.front = dead
 		if s.run(10 * time.Second); s.lb2.proxy.pings > 0 {
 			t.Errorf("got %d pings, want none", s.lb2.proxy.pings)
