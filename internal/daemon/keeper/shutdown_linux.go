@@ -63,12 +63,8 @@ func (l *loop) release(g *group, a election.Release) {
 }
 
 // portsStoppedByRelease returns the ports of modes forward and udp. Those of mode nat work as long as packets arrive.
-func portsStoppedByRelease(frontends []settings.Frontend) (ports []uint16) {
-	for _, f := range frontends {
-		if !f.Connects() && !f.NAT() {
-			ports = append(ports, f.Addr().Port())
-		}
-	}
+func portsStoppedByRelease(frontends []settings.Frontend) []uint16 {
+	ports := otherPortsOf(slices.DeleteFunc(slices.Clone(frontends), func(f settings.Frontend) bool { return f.NAT() }))
 	return slices.Compact(slices.Sorted(slices.Values(ports)))
 }
 
