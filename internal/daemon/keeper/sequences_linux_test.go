@@ -86,13 +86,15 @@ func TestSequences(t *testing.T) {
 		l.twoNetworks, l.trio = rng.IntN(2) == 0, rng.IntN(3) == 0 && l.cluster == ""
 		t.Logf("%+v", l)
 		atSite(t, l, func(t *testing.T, s *site) {
+			lastMove := election.DefaultHoldDown + 5*time.Second
 			if rng.IntN(3) == 0 {
 				t.Log("lb1 preempts")
 				s.prefer(s.lb1)
+				lastMove += time.Minute // damping delays a preemption
 			}
 			s.startClients()
 			s.disturb(rng)
-			s.settle()
+			s.settle(lastMove)
 			s.checkAtRest()
 		})
 	})
@@ -115,8 +117,9 @@ func (s *site) disturb(rng *rand.Rand) {
 	s.until("all disturbances have ended", func() bool { return open == 0 })
 }
 
-// settle starts the keepers whose stop took long, ends maintenance that began late, and waits until all is calm.
-func (s *site) settle() {
+// settle starts the keepers whose stop took long, ends maintenance that began late, and waits until all is calm. The VIP
+// may move until lastMove has passed.
+func (s *site) settle(lastMove time.Duration) {
 	s.until("the keepers that stop have ended", func() bool {
 		return !slices.ContainsFunc(s.all, func(b *balancer) bool { return !b.off && b.running.Err() != nil })
 	})
@@ -127,7 +130,7 @@ func (s *site) settle() {
 		b.startIfOff()
 		b.orderMaintenance(false)
 	}
-	s.run(election.DefaultHoldDown + 5*time.Second)
+	s.run(lastMove)
 	s.until("one balancer is active, and the others are its backups", s.isCalm)
 }
 
