@@ -218,18 +218,22 @@ func SwitchStall(d time.Duration, frames Frames) Fault {
 }
 
 // RepeatedStalls makes the cable of each balancer queue its frames again and again, each time for up to longest. The
-// cables take turns at random, like those of a virtual switch that is short of processor time.
+// cables take turns at random, like those of a virtual switch that is short of processor time. Only their gaps differ, and
+// their stalls are equally long, so that the clients' waits do not depend on which balancer has the VIP.
 func RepeatedStalls(longest time.Duration) Fault {
 	return OfActive("repeated-stalls-"+longest.String(), 30*time.Second, func(t fault.Target) (fault.Undo, error) {
+		draws := func(stream int) func() time.Duration {
+			rng := rand.New(rand.NewPCG(t.Seed, uint64(stream)))
+			return func() time.Duration { return time.Duration(rng.Int64N(int64(longest))) }
+		}
 		ctx, stop := context.WithCancel(context.Background())
 		var cables sync.WaitGroup
-		for i, lb := range t.Balancers {
-			rng := rand.New(rand.NewPCG(t.Seed, uint64(i)))
-			draw := func() time.Duration { return time.Duration(rng.Int64N(int64(longest))) }
+		for i, lb := range append([]fault.Host{t.Victim}, fault.Peers(t)...) {
+			length, gap := draws(0), draws(1+i)
 			cables.Go(func() {
-				for time.Sleep(draw()); ctx.Err() == nil; time.Sleep(draw()) {
+				for time.Sleep(gap()); ctx.Err() == nil; time.Sleep(gap()) {
 					lb.Cable().Hold()
-					time.Sleep((longest + draw()) / 2)
+					time.Sleep((longest + length()) / 2)
 					lb.Cable().Release()
 				}
 			})
