@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab/fault"
@@ -207,8 +208,9 @@ func balancerScenes() [][]scene {
 		rows("pause-time-12s", patient, queries, kit.ActivePause(10*s, kit.Lost), kit.ActivePause(10*s, kit.Queued)),
 		rows("adverts-1s", slow, queries, kit.ActivePause(2500*ms, kit.Queued).Costing(kit.Losses{})),
 		rows("streams", web, streams, kit.ActivePause(s, kit.Queued), kit.ActivePause(2500*ms, kit.Lost), kit.SwitchStall(1500*ms, kit.Lost)),
-		rows("streams", web, streams, stalls),
-		rows("streams-agents", agents, streams, kit.ActivePause(3*s, kit.Lost), kit.SwitchStall(5*s, kit.Lost), stalls),
+		rows("streams-agents", agents, streams, kit.ActivePause(3*s, kit.Lost), kit.SwitchStall(5*s, kit.Lost)),
+		// Some gaps are barely long enough for the queued requests. Those that miss one wait for another stall.
+		waitingByChance(60*s, slices.Concat(rows("streams", web, streams, stalls), rows("streams-agents", agents, streams, stalls))),
 		rows("browsers", web, browsers, kit.ActivePause(400*ms, kit.Queued), kit.ActivePause(2500*ms, kit.Queued),
 			kit.ActivePowerLoss.Varying(underWay)),
 		rows("pause-time-500ms", impatient, browsers, kit.ActivePowerLoss.Varying(underWay)),
