@@ -27,7 +27,9 @@ func (p *Process) link(ctx context.Context, g *errgroup.Group, to *ipc.Link, fil
 			switch m := m.(type) {
 			case *ipc.Pools:
 				p.awaitLabelled(ctx, m.Labelled)
-				p.setBackends(m)
+				if p.setBackends(m) {
+					p.sendState()
+				}
 			case *ipc.CheckEnded:
 				p.checks.ended(m)
 			case *ipc.Counts:
@@ -69,8 +71,11 @@ func (p *Process) setControl(conn *ipc.Conn, packs bool) {
 	p.control, p.packs = conn, packs
 }
 
-// setBackends gives each pool its whole list of backends.
-func (p *Process) setBackends(m *ipc.Pools) {
+// setBackends gives each pool its whole list of backends, and says whether a report is due at once. It does so between two
+// reports: one that mixes old and new lists could call a server replaced or gone, which would end its sessions.
+func (p *Process) setBackends(m *ipc.Pools) (reportNow bool) {
+	p.reporting.Lock()
+	defer p.reporting.Unlock()
 	var unknown []string // all pools of a reload, if it was aborted just now
 	for _, set := range m.Pools {
 		pool := p.core.Pool(set.Name)
@@ -94,9 +99,7 @@ func (p *Process) setBackends(m *ipc.Pools) {
 	wasPartial := p.partial.Swap(m.Partial)
 	p.reloadPartial.Store(m.ReloadPartial)
 	p.listedFor.Store(m.Reload)
-	if !p.listed.Swap(true) || wasPartial != m.Partial {
-		p.sendState()
-	}
+	return !p.listed.Swap(true) || wasPartial != m.Partial
 }
 
 func (p *Process) sendControl(m ipc.Message) {

@@ -1,11 +1,13 @@
 package proxy
 
 import (
+	"fmt"
 	"net/netip"
 	"testing"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
@@ -49,6 +51,42 @@ func TestOnlyABackendThatAwaitsNothingButItsCheckIsPending(t *testing.T) {
 		snapshot := lbcore.Snapshot{Pools: []lbcore.PoolSnapshot{{Name: "db", Present: tc.present, Backends: []lbcore.BackendSnapshot{tc.backend}}}}
 		if got := forwards([]settings.Frontend{{Listen: ":80", Pool: "db"}}, snapshot)[0].Backends[0].Pending; got != tc.want {
 			t.Errorf("%s: pending is %v", name, got)
+		}
+	}
+}
+
+// The keeper ends the sessions of a server that a single report calls replaced.
+func TestAServerThatGetsAnotherIDIsNeverReportedAsReplaced(t *testing.T) {
+	b := newHeldHarness(t, time.Minute, func(s *ipc.ProxyStart) {
+		s.Frontends[0].Mode, s.Pools[0].Failback, s.Pools[0].CloseOnDown = "nat", "never", true
+		for i := range 200 { // so that a report takes a while
+			s.Pools = append(s.Pools, settings.Pool{Name: fmt.Sprint("other-", i)})
+		}
+	})
+	b.serve()
+	server := app(t, "").Pools[0].Backends[0]
+	renamed := func(n int) *ipc.Pools {
+		server.ID = fmt.Sprint("name-", n)
+		return &ipc.Pools{Pools: []ipc.PoolBackends{{Name: "web", Backends: []ipc.Backend{server}}}}
+	}
+	toControl := b.control(renamed(0))
+	limit := time.After(testTimeout)
+	for names, reports := 1, 0; reports < 100; {
+		select {
+		case m := <-b.received:
+			if s, ok := m.(*ipc.ProxyState); ok && len(s.Forwards[0].Backends) > 0 {
+				if reports++; s.Forwards[0].Backends[0].Replaced {
+					t.Fatalf("report %d: %+v", reports, s.Forwards[0].Backends)
+				}
+			}
+		case <-toControl:
+		case <-limit:
+			t.Fatalf("only %d reports came", reports)
+		default:
+			if err := b.controller.Send(renamed(names)); err != nil {
+				t.Fatal(err)
+			}
+			names++
 		}
 	}
 }

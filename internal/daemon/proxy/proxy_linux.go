@@ -62,7 +62,7 @@ type Process struct {
 	labelled     labelled
 	labelUpdates chan labelUpdate
 
-	reporting     sync.Mutex      // held from a snapshot until it is sent, so that no report overtakes a newer one
+	reporting     sync.Mutex      // held from a snapshot until it is sent, so that no report overtakes a newer one or sees half of a change
 	preparedPools map[string]bool // those that only a prepared reload has; the main goroutine writes it with reporting held
 
 	mu      sync.Mutex // protects what follows

@@ -34,6 +34,7 @@ func TestMain(m *testing.M) {
 type harness struct {
 	t          *testing.T
 	keeper     *ipc.Conn
+	controller *ipc.Conn        // of the latest control process
 	received   chan ipc.Message // what the proxy tells the keeper
 	url        string
 	ended      chan error
@@ -50,8 +51,8 @@ func newHarness(t *testing.T, orphan time.Duration) *harness {
 	return b
 }
 
-// newHeldHarness starts a proxy that does not serve yet.
-func newHeldHarness(t *testing.T, orphan time.Duration) *harness {
+// newHeldHarness starts a proxy that does not serve yet. The edits change its configuration.
+func newHeldHarness(t *testing.T, orphan time.Duration, edits ...func(*ipc.ProxyStart)) *harness {
 	t.Helper()
 	t.Parallel()
 	sockets, its, err := ipc.Pair()
@@ -89,6 +90,9 @@ func newHeldHarness(t *testing.T, orphan time.Duration) *harness {
 		Loops: 1, OrphanTime: orphan,
 		Frontends: []settings.Frontend{{Name: "http", Pool: "web"}},
 		Pools:     []settings.Pool{{Name: "web", Check: settings.Check{Interval: 50 * time.Millisecond}}},
+	}
+	for _, edit := range edits {
+		edit(start)
 	}
 	if err := b.keeper.Send(start, memory, socket); err != nil {
 		t.Fatal(err)
@@ -177,6 +181,7 @@ func (b *harness) control(lists *ipc.Pools) <-chan ipc.Message {
 	received := make(chan ipc.Message, 1024)
 	go conn.Run(context.Background(), func(m ipc.Message, _ []*os.File) { received <- m })
 	b.t.Cleanup(func() { conn.Close() })
+	b.controller = conn
 	if err := conn.Send(lists); err != nil {
 		b.t.Fatal(err)
 	}
