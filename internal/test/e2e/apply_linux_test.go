@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -66,6 +67,23 @@ func (p *applyPair) put(path, text string) {
 func (p *applyPair) boot(lbs ...string) {
 	for _, lb := range lbs {
 		p.start(lb, "lb", "--config", p.file(lb))
+	}
+}
+
+// bootOutdated starts a balancer that has missed a version. It must stand back until it begins to change its configuration.
+// The log names only the gravest reason, which may be another one.
+func (p *applyPair) bootOutdated(lb string) {
+	p.t.Helper()
+	changing := regexp.MustCompile(`msg="(configuration reloaded|restarting, since)`)
+	earlier := len(p.logs[lb].String())
+	p.boot(lb)
+	var parts []string
+	p.until(lb+" changes its configuration", func() (bool, string) {
+		parts = changing.Split(p.logs[lb].String()[earlier:], 2)
+		return len(parts) == 2, parts[0]
+	})
+	if strings.Contains(parts[0], "serving=true") {
+		p.t.Errorf("%s has not stood back while it had its old version", lb)
 	}
 }
 
@@ -320,13 +338,10 @@ func TestApplyReachesABalancerThatWasAwayAndOverwritesNoSideOfASplit(t *testing.
 	p.untilServedBy("web1")
 	p.power("lb2", true)
 	p.noneFailed(p.load(func() {
-		p.boot("lb2")
+		p.bootOutdated("lb2")
 		p.bothHave(away)
 		p.untilOwnedBy("lb2")
 	}))
-	if log := p.logs["lb2"].String(); !strings.Contains(log, `serving=false reason="it does not use version 2`) {
-		t.Error("lb2 has not stood back while it had its old version")
-	}
 
 	if err := p.hosts["lb1"].CutLink(p.hosts["lb2"]); err != nil {
 		t.Fatal(err)

@@ -148,14 +148,14 @@ func TestARebuiltBalancerCatchesUpWithTheVersionAndTheKeys(t *testing.T) {
 		t.Fatal("lb2 has a history")
 	}
 	p.noneFailed(p.load(func() {
-		p.boot("lb2")
+		p.bootOutdated("lb2")
 		p.bothHaveKeys(p.conf, "gossip.key", "n")
 		p.untilAllUse('n', 3)
 	}))
 	if kept, err := os.ReadFile(p.file("lb2") + ".before-apply"); string(kept) != old {
 		t.Errorf("the edited file is lost: %v", err)
 	}
-	if !strings.Contains(p.logs["lb2"].String(), `reason="it does not use version 2`) || p.untilOwnedBy("") != "lb1" {
-		t.Error("lb2 has not stood back while it had its old file")
+	if p.untilOwnedBy("") != "lb1" {
+		t.Error("lb2 has taken the VIP by the priority of its old file")
 	}
 }
