@@ -192,7 +192,7 @@ func (p *Process) report(ctx context.Context) error {
 			if heartbeatOnly = quiet && !changed && !heartbeatOnly; heartbeatOnly {
 				p.sendControl(&clients)
 			} else {
-				p.sendState()
+				now = p.sendState()
 			}
 			changed, stateAt = false, time.Now()
 			notBefore = pauseEnd(notBefore, now, stateAt)
@@ -206,10 +206,11 @@ func (p *Process) clients() ipc.Clients {
 }
 
 // sendState reports to keeper and control, if they are connected. If one of them misses a report, the next one
-// makes up for it.
-func (p *Process) sendState() {
+// makes up for it. It returns when its own work began, which may be after a wait for a change of the pools.
+func (p *Process) sendState() (began time.Time) {
 	p.reporting.Lock()
 	defer p.reporting.Unlock()
+	began = time.Now()
 	listed, warming := p.listed.Load(), p.warming() // before the backends are counted
 	complete := listed && !p.partial.Load()
 	summary := p.core.Summary()
@@ -231,6 +232,7 @@ func (p *Process) sendState() {
 	brief.Views = p.poolViews(summary)
 	p.sendKeeper(brief)
 	p.sendControl(s)
+	return began
 }
 
 // reportForwards tells the keeper at once of frontends that the kernel serves: it makes their tables from the report.

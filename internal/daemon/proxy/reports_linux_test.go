@@ -43,7 +43,7 @@ func TestNoReportOvertakesANewerOne(t *testing.T) {
 	for i := range pools {
 		set = append(set, lbcore.PoolConfig{Name: fmt.Sprint("pool", i)})
 		must(p.core.SetPools(set))
-		reporters.Go(p.sendState)
+		reporters.Go(func() { p.sendState() })
 	}
 	for most := 0; most < pools; {
 		select {
