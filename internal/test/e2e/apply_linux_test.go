@@ -70,8 +70,9 @@ func (p *applyPair) boot(lbs ...string) {
 	}
 }
 
-// bootOutdated starts a balancer that has missed a version. It must stand back until it begins to change its configuration.
-// The log names only the gravest reason, which may be another one.
+// bootOutdated starts a balancer that has missed a version. It must stand back by the time it begins to change its
+// configuration. Before it has compared its version it may be ready, since its election has not begun. The log names only the
+// gravest reason, which may be another one.
 func (p *applyPair) bootOutdated(lb string) {
 	p.t.Helper()
 	changing := regexp.MustCompile(`msg="(configuration reloaded|restarting, since)`)
@@ -82,7 +83,7 @@ func (p *applyPair) bootOutdated(lb string) {
 		parts = changing.Split(p.logs[lb].String()[earlier:], 2)
 		return len(parts) == 2, parts[0]
 	})
-	if strings.Contains(parts[0], "serving=true") {
+	if strings.LastIndex(parts[0], "serving=true") > strings.LastIndex(parts[0], "serving=false") {
 		p.t.Errorf("%s has not stood back while it had its old version", lb)
 	}
 }
