@@ -66,6 +66,7 @@ type damper struct {
 	epoch   uint64    // the epoch of that claim
 	claimAt time.Time // when the last unplanned claim was seen; zero once a stall has explained it
 	moved   bool      // that claim has moved the VIP
+	ousted  bool      // this node was still active when it heard of that claim
 
 	rehearsalEnd time.Time
 
@@ -91,29 +92,40 @@ func (d *damper) stalled(now time.Time, length time.Duration) {
 	d.explainClaim(now)
 }
 
-// sawActive records that a node, which may be this one, is active with the given epoch.
-func (d *damper) sawActive(now time.Time, node string, epoch uint64, planned bool) {
-	if epoch <= d.epoch {
+// seenClaim describes how a node, which may be this one, has become active.
+type seenClaim struct {
+	node    string
+	epoch   uint64
+	planned bool // this node knows of a handover that has led to it
+	ousts   bool // this node is still active itself
+}
+
+// sawActive records a claim, unless it is an old one.
+func (d *damper) sawActive(now time.Time, c seenClaim) {
+	if c.epoch <= d.epoch {
 		return
 	}
 	former := d.owner
-	d.owner, d.epoch = node, epoch
-	if planned || former == "" || now.Before(d.rehearsalEnd) {
+	d.owner, d.epoch = c.node, c.epoch
+	if c.planned || former == "" || now.Before(d.rehearsalEnd) {
 		return
 	}
-	d.claimAt, d.moved = now, node != former
+	d.claimAt, d.moved, d.ousted = now, c.node != former, c.ousts
 	if d.moved {
 		d.moves++
 	}
 	d.explainClaim(now)
 }
 
-// explainClaim counts the last claim as needless if it was seen during a stall, or just after one. A stall explains at
-// most one claim, even if several peers were silent in it.
+// explainClaim counts the last claim as needless if it was seen during a stall, or just after one.
+//
+// One fault can cause several claims, as when a switch cuts off the active and then its successor. So a stall explains
+// a second claim only if that has ousted this node. The peer has then heard this node and lost it again, so what seemed
+// to be one silence was two stalls.
 func (d *damper) explainClaim(now time.Time) {
 	explains := func(s stall) bool {
 		coincides := !d.claimAt.Before(s.from) && d.claimAt.Sub(s.to) < jitterLimit(d.interval)
-		return coincides && !s.from.Before(d.needlessAt)
+		return coincides && (d.ousted || !s.from.Before(d.needlessAt))
 	}
 	if !slices.ContainsFunc(d.stalls, explains) {
 		return
@@ -155,8 +167,9 @@ func (m *Machine) noteSilence(p *peer) {
 	}
 }
 
-// noteActive tells the damper that a node is active, and whether this node knows of a handover that has led to it.
+// noteActive tells the damper that a node is active.
 func (m *Machine) noteActive(node string, epoch uint64) {
-	planned := m.incoming.phase == inClaiming || m.outgoing.phase == outTransferring
-	m.damper.sawActive(m.now, node, epoch, planned || slices.ContainsFunc(m.peers, (*peer).givesUp))
+	inHandover := m.incoming.phase == inClaiming || m.outgoing.phase == outTransferring
+	planned := inHandover || slices.ContainsFunc(m.peers, (*peer).givesUp)
+	m.damper.sawActive(m.now, seenClaim{node: node, epoch: epoch, planned: planned, ousts: m.state == Active})
 }

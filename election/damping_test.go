@@ -14,8 +14,12 @@ type history struct {
 func (h *history) wait(d time.Duration)  { h.now = h.now.Add(d) }
 func (h *history) stall(d time.Duration) { h.wait(d); h.stalled(h.now, d) }
 
-func (h *history) move(planned bool) {
-	h.sawActive(h.now, []string{"a", "b"}[h.epoch%2], h.epoch+1, planned)
+func (h *history) move(planned bool) { h.claim(seenClaim{planned: planned}) }
+
+// claim lets the other of two nodes become active.
+func (h *history) claim(c seenClaim) {
+	c.node, c.epoch = []string{"a", "b"}[h.epoch%2], h.epoch+1
+	h.sawActive(h.now, c)
 }
 
 // moveInStall lets a peer take over at the beginning of a silence, and two calm seconds follow.
@@ -40,7 +44,9 @@ func TestE20OnlyRepeatedNeedlessClaimsSlowFailoverDown(t *testing.T) {
 		{"a move in an outage", func(h *history) { h.moveInStall(2 * long) }, 0, 0},
 		{"the same a minute later", func(h *history) { h.wait(time.Minute); h.moveInStall(short) }, 0, 0},
 		{"a move just after that stall", func(h *history) { h.wait(-long); h.move(false) }, 0, 0},
-		{"the same again", func(h *history) { h.moveInStall(short) }, 4 * short, 2},
+		{"an ousting just after that stall", func(h *history) { h.wait(-long); h.claim(seenClaim{ousts: true}) }, 4 * short, 2},
+		{"an ousting without a stall", func(h *history) { h.claim(seenClaim{ousts: true}) }, 0, 0},
+		{"another move in a short stall", func(h *history) { h.moveInStall(short) }, 4 * short, 2},
 		{"a move that is heard after its stall", func(h *history) { h.stall(short); h.move(false) }, 4 * short, 2},
 		{"a move in a long stall", func(h *history) { h.moveInStall(long) }, 3 * time.Second, 2},
 		{"a second one, and calm", func(h *history) { h.moveInStall(long); h.wait(time.Minute) }, 0, 0},

@@ -153,6 +153,47 @@ func TestRuleFailoverIsSlowOnlyWhileNeedlessMovesRepeat(t *testing.T) {
 	}
 }
 
+// A backup takes over, is cut off too, and resumes when the ports return. Those are two claims in one outage.
+func TestRuleASwitchThatFailsPortByPortDoesNotSlowFailoverDown(t *testing.T) {
+	for _, l := range []layout{{}, {trio: true}, {twoNetworks: true}, {trio: true, twoNetworks: true}} {
+		atSite(t, l, func(t *testing.T, s *site) {
+			for _, b := range s.all {
+				b.front = dead
+				s.run(150 * ms)
+			}
+			s.run(2300 * ms)
+			for _, b := range s.all {
+				b.front = port{}
+			}
+			s.run(10 * time.Second)
+			for _, b := range s.all {
+				if d := b.machine.Damping(); d.Wait > 0 {
+					t.Errorf("%+v, %s: got %+v, want no damping", l, b.hostname, d)
+				}
+			}
+		})
+	}
+}
+
+// To lb2, the two stalls are one silence, in which both balancers have claimed the VIP.
+func TestRuleTwoStallsThatOverlapAreDamped(t *testing.T) {
+	atSite(t, layout{}, func(t *testing.T, s *site) {
+		const short = 190 * ms // neither balancer calls itself isolated
+		second := stalls{{time.Now().Add(150 * ms), time.Now().Add(150*ms + short)}}
+		s.lb1.stallFor(short)
+		s.lb2.cable = cable{second, second}
+		s.run(5 * time.Second)
+		if claims := s.owner.machine.Status().Epoch - 1; claims != 2 {
+			t.Fatalf("got %d claims, want 2: %v", claims, s)
+		}
+		for _, b := range s.all {
+			if d := b.machine.Damping(); d.Moves != 2 {
+				t.Errorf("%s: got %+v, want damping after 2 moves", b.hostname, d)
+			}
+		}
+	})
+}
+
 func TestRuleARehearsalDoesNotSlowFailoverDown(t *testing.T) {
 	atSite(t, layout{}, func(t *testing.T, s *site) {
 		for range 4 {
