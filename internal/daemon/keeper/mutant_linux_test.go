@@ -20,6 +20,7 @@ var mutants = []struct{ rule, file, old, new, outage string }{
 	{"split: the VIP does not return", "split", "g.returnAfterSplit(node, w, now)", "", ""},
 	{"split: it returns from the clients' half", "split", "g.noClientsSinceTakeover(st) && ", "", ""},
 	{"split: a self-test across it counts", "loop", "if !ev.g.isSplitFrom(ev.node) {", "if true {", ""},
+	{"self-test: one that is not answered counts", "selftest", "if !answered {", "if false {", ""},
 
 	{"arrival: no move is judged", "loop", "l.reconcileArrivals(g, now)", "", ""},
 	{"arrival: the successor does not look", "arrival", "\t\tg.helpPredecessor()\n", "", ""},

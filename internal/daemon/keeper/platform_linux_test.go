@@ -143,7 +143,8 @@ func (b *balancer) echo(n uint64) []uint64 {
 	return []uint64{n}
 }
 
-// selfTest makes a test that is due. It passes if frames get to the peer and back.
+// selfTest makes a test that is due. It passes if frames get to the peer and back. If they do not, the peer can answer
+// only over a second network.
 func (r *keeperRun) selfTest() {
 	b, s := r.on, r.on.site
 	peer, target, _ := r.selfTester.next(time.Now(), r.peers)
@@ -154,7 +155,7 @@ func (r *keeperRun) selfTest() {
 	if !result.Lossless {
 		result.Why = "no probe came back"
 	}
-	if target.record(result) {
+	if target.record(result, result.Lossless || s.twoNetworks) {
 		r.loop.emit(selfTestDone{r.group, peer.Node, result.Why})
 	}
 }

@@ -22,7 +22,8 @@ import (
 // which it does on each new state channel, when the interface has its carrier back, when one of the two is back from a
 // fault, and every few minutes. Until the
 // first result, forwarding is assumed to work. Otherwise a handover right after a start would break connections for
-// lack of a test. If a test fails, a handover releases the VIPs first.
+// lack of a test. If a test fails, a handover releases the VIPs first. A test that the peer does not answer has not
+// failed: the state channel is slow, which says nothing about forwarded packets. It is repeated.
 
 const (
 	testEvery = 3 * time.Minute
@@ -46,7 +47,11 @@ type testTarget struct {
 }
 
 // record takes the outcome of a test, sets the time of the next one, and reports whether the outcome counts as the result.
-func (t *testTarget) record(outcome status.SelfTest) (certain bool) {
+func (t *testTarget) record(outcome status.SelfTest, answered bool) (certain bool) {
+	if !answered {
+		t.due = outcome.At.Add(testAgain)
+		return false
+	}
 	if t.fails++; outcome.Lossless {
 		t.fails = 0
 	}
@@ -257,7 +262,7 @@ func (t *selfTester) test(ctx context.Context, ch peerChannel, peer peers.ID, ta
 	now, why := time.Now(), strings.Join(report.Why, "; ")
 	t.mu.Lock()
 	was := target.result
-	certain := target.record(status.SelfTest{Peer: peer.Node, Lossless: why == "", Why: why, At: now})
+	certain := target.record(status.SelfTest{Peer: peer.Node, Lossless: why == "", Why: why, At: now}, !report.Unanswered)
 	t.mu.Unlock()
 	switch {
 	case !certain:

@@ -109,11 +109,30 @@ func TestABadResultTakesThreeFailuresAndIsSoonTestedAgain(t *testing.T) {
 		{false, true, 15 * time.Second},
 		{true, true, 3 * time.Minute},
 	} {
-		certain := target.record(status.SelfTest{Lossless: step.lossless, At: now})
+		certain := target.record(status.SelfTest{Lossless: step.lossless, At: now}, true)
 		if certain != step.certain || target.due.Sub(now) != step.pause || certain != (target.result != nil && target.result.At.Equal(now)) {
 			t.Errorf("test %d: certain: %v, the next one in %v, result %+v; want %+v", i+1, certain, target.due.Sub(now), target.result, step)
 		}
 		now = target.due
+	}
+}
+
+func TestRuleASelfTestThatIsNotAnsweredChangesNoResult(t *testing.T) {
+	for _, lossless := range []bool{true, false} {
+		var target testTarget
+		known := status.SelfTest{Lossless: lossless, At: time.Unix(0, 0)}
+		for range testTries {
+			target.record(known, true)
+		}
+		for range 2 * testTries {
+			now := target.due
+			if target.record(status.SelfTest{At: now}, false) || *target.result != known || target.due.Sub(now) != testAgain {
+				t.Fatalf("got %+v and a test in %v, want %+v and a test in %v", target.result, target.due.Sub(now), known, testAgain)
+			}
+		}
+		if lossless && target.record(status.SelfTest{At: target.due}, true) {
+			t.Error("a single failure has become the result")
+		}
 	}
 }
 
@@ -126,7 +145,7 @@ func TestABadResultIsTestedAgainAsSoonAsADeadPortWorks(t *testing.T) {
 		ts.addPeer(lb2, new(peers.PeerAddrs))
 		ts.observe(away)
 		for range testTries {
-			ts.targets[lb2].record(status.SelfTest{Peer: "lb2", At: time.Now()})
+			ts.targets[lb2].record(status.SelfTest{Peer: "lb2", At: time.Now()}, true)
 		}
 		ts.observe(away)
 		if _, target, _ := ts.next(time.Now(), ch); target != nil {
@@ -144,10 +163,10 @@ func TestAFailureThatEndsAfterAPeersReturnIsSoonTriedAgain(t *testing.T) {
 	ts.addPeer(lb2, &peers.PeerAddrs{})
 	target := ts.targets[lb2]
 	for range testTries {
-		target.record(failure)
+		target.record(failure, true)
 	}
 	ts.retest()
-	target.record(failure)
+	target.record(failure, true)
 	if got := target.due.Sub(failure.At); got != testAgain {
 		t.Errorf("time until the next test: got %v, want %v", got, testAgain)
 	}

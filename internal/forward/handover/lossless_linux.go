@@ -31,8 +31,8 @@ type LosslessConfig struct {
 // packets that the peer forwards must arrive here. Lossless sends a few packets of a made-up connection to the
 // peer, and watches for their return. The peer forwards them by a table of their own, in the same way as a
 // client's packets. ask must bring the request to the peer's Reflect and its reply back, and return when its
-// context ends. It is called once for each address family, on another goroutine. The test takes milliseconds,
-// and one or two seconds for a family that fails. Sockets are opened in the calling thread's network namespace.
+// context ends. It is called once for each address family, on another goroutine. Each family takes about 50 ms,
+// or up to two seconds if it fails. Sockets are opened in the calling thread's network namespace.
 // Lossless needs CAP_NET_ADMIN and CAP_NET_RAW. It disturbs nothing, since only packets of a port that it
 // reserves are forwarded.
 //
@@ -59,6 +59,7 @@ func Lossless(ctx context.Context, cfg LosslessConfig, request func(context.Cont
 		}
 		if err != nil {
 			r.Why = append(r.Why, family+": "+err.Error())
+			r.Unanswered = r.Unanswered || errors.Is(err, context.DeadlineExceeded)
 			continue
 		}
 		r.RTT[family] = rtt
@@ -243,7 +244,7 @@ func (p *prober) result(reply ProbeReply, err error) (time.Duration, ProbeReply,
 }
 
 // Reflect does the peer's part in Lossless. It forwards packets of the request's one connection, and nothing
-// else, back to the node that sent them. It ends once it has forwarded some, or after a second. own are this
+// else, back to the node that sent them. It ends once it has forwarded enoughProbes, or after a second. own are this
 // node's addresses on the device. Call it only for requests of authenticated peers, and one at a time. When it
 // returns, the table is gone.
 func Reflect(ctx context.Context, device string, own []netip.Addr, req ProbeRequest) (reply ProbeReply, err error) {
@@ -262,18 +263,18 @@ func Reflect(ctx context.Context, device string, own []netip.Addr, req ProbeRequ
 	return reply, errors.Join(err, t.Close(), t.verifyGone())
 }
 
-// await waits until the table has forwarded a packet.
+// await waits until the table has forwarded enoughProbes, or probeTime is over, and returns how many it has forwarded.
 func (t *Table) await(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
 	for {
 		st, err := t.Stats()
-		if err != nil || st.Forwarded > 0 {
+		if err != nil || st.Forwarded >= enoughProbes {
 			return st.Forwarded, err
 		}
 		select {
 		case <-ctx.Done():
-			return 0, nil
+			return st.Forwarded, nil
 		case <-time.After(probeEvery / 4):
 		}
 	}

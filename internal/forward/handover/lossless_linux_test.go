@@ -14,6 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -89,7 +90,8 @@ func (bed *testbed) wants(ctx context.Context, reflect func(context.Context, han
 		names := func(i int, family string) bool {
 			return strings.HasPrefix(r.Why[i], family) && strings.Contains(r.Why[i], why)
 		}
-		return len(r.Why) == 2 && names(0, "IPv4: ") && names(1, "IPv6: "), fmt.Sprintf("%q", r.Why)
+		explained := len(r.Why) == 2 && names(0, "IPv4: ") && names(1, "IPv6: ")
+		return explained && r.Unanswered == (ctx.Err() != nil), fmt.Sprintf("%+v", r)
 	})
 }
 
@@ -134,6 +136,23 @@ func TestAFilterOfSourceAddressesIsFound(t *testing.T) {
 	bed := newTestbed(t)
 	filterSources(t, bed.b)
 	bed.wants(t.Context(), nil, "filter source addresses")
+}
+
+// Three of four probes are lost on their way back.
+func TestLostFramesAreNotTakenForAFilter(t *testing.T) {
+	bed := newTestbed(t)
+	const numberEnd = 11 // a probe's number stands in its acknowledgement field
+	filterSources(t, bed.b, nft.NotMasked(nft.TransportHeader, numberEnd, []byte{3}, []byte{3}))
+	for range 5 {
+		testenv.Until(t, "a self-test passes", func() (bool, string) {
+			began := time.Now()
+			r := selfTest(t.Context(), t, bed.a, bed.b, nil)
+			if r.Err() != nil && time.Since(began) < reflectTime { // on a busy machine, the peer may run out of time
+				t.Fatal(r.Err())
+			}
+			return r.Err() == nil, fmt.Sprint(r.Why)
+		})
+	}
 }
 
 func TestObstaclesAreNamed(t *testing.T) {

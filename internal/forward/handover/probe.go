@@ -8,10 +8,13 @@ import (
 	"time"
 )
 
-// Times of a self-test.
+// Times and limits of a self-test.
 const (
 	probeEvery = 10 * time.Millisecond // there are several probes, since a frame may be lost
 	probeTime  = time.Second           // after that, the test has failed
+	// enoughProbes is how many probes the peer sends back before it answers. A filter drops them all, and a network that
+	// loses frames seldom does.
+	enoughProbes = 5
 
 	maxObstacles   = 16
 	maxObstacleLen = 200
@@ -130,6 +133,8 @@ type Report struct {
 	Why []string
 	// RTT is how long the first probe took to the peer and back, for each address family that was tried.
 	RTT map[string]time.Duration
+	// Unanswered is true if the peer has not answered in time. The test then says nothing about forwarded packets.
+	Unanswered bool
 }
 
 // Err is nil, or an error that names all reasons.

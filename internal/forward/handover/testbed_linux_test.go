@@ -306,8 +306,9 @@ func counter(t *testing.T, n node, file, group, name string) (value int) {
 	return value
 }
 
-// filterSources drops packets that leave a node with a source address that is not its own.
-func filterSources(t *testing.T, n node) {
+// filterSources drops packets that leave a node with a source address that is not its own, and that meet all further
+// conditions.
+func filterSources(t *testing.T, n node, conditions ...nft.Part) {
 	t.Helper()
 	check(t, n.Do(func() error {
 		const egress, ipSource, ip6Source = 1, 12, 8
@@ -319,8 +320,11 @@ func filterSources(t *testing.T, n node) {
 		var b nft.Batch
 		b.Table(nft.Netdev, "guard", 0)
 		b.Chain(nft.Netdev, "guard", nft.Chain{Name: "out", Hook: egress, Device: "eth0"})
-		b.Rule(nft.Netdev, "guard", "out", nft.EtherType(unix.ETH_P_IP), nft.NotEqual(nft.NetworkHeader, ipSource, n.own[0].AsSlice()), nft.Drop)
-		b.Rule(nft.Netdev, "guard", "out", nft.EtherType(unix.ETH_P_IPV6), nft.Protocol(unix.IPPROTO_TCP), nft.NotEqual(nft.NetworkHeader, ip6Source, n.own[1].AsSlice()), nft.Drop)
+		drop := func(forged ...nft.Part) {
+			b.Rule(nft.Netdev, "guard", "out", slices.Concat(forged, conditions, []nft.Part{nft.Drop})...)
+		}
+		drop(nft.EtherType(unix.ETH_P_IP), nft.NotEqual(nft.NetworkHeader, ipSource, n.own[0].AsSlice()))
+		drop(nft.EtherType(unix.ETH_P_IPV6), nft.Protocol(unix.IPPROTO_TCP), nft.NotEqual(nft.NetworkHeader, ip6Source, n.own[1].AsSlice()))
 		return c.Commit(&b)
 	}))
 }
