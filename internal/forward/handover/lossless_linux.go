@@ -31,8 +31,8 @@ type LosslessConfig struct {
 // packets that the peer forwards must arrive here. Lossless sends a few packets of a made-up connection to the
 // peer, and watches for their return. The peer forwards them by a table of their own, in the same way as a
 // client's packets. ask must bring the request to the peer's Reflect and its reply back, and return when its
-// context ends. It is called once for each address family, on another goroutine. Each family takes about 50 ms,
-// or up to two seconds if it fails. Sockets are opened in the calling thread's network namespace.
+// context ends. It is called once for each address family, on another goroutine. The test takes milliseconds,
+// and one or two seconds for a family that fails. Sockets are opened in the calling thread's network namespace.
 // Lossless needs CAP_NET_ADMIN and CAP_NET_RAW. It disturbs nothing, since only packets of a port that it
 // reserves are forwarded.
 //
@@ -185,15 +185,25 @@ func (p *prober) close() {
 	p.raw.close()
 }
 
-// round sends one probe, and waits a little for any probe to come back.
+func (p *prober) send(count int) error {
+	from := netip.AddrPortFrom(p.req.From, p.req.Port)
+	to := netip.AddrPortFrom(p.req.To, p.req.Port)
+	for range count {
+		probe := segment.Build(from, to, segment.SYN, p.nonce, uint32(len(p.sent)))
+		p.sent = append(p.sent, time.Now())
+		if err := p.raw.send(probe, p.req.To, p.index); err != nil {
+			return fmt.Errorf("send to the peer: %w", err)
+		}
+	}
+	return nil
+}
+
+// round sends one probe, and waits a little for any probe to come back. When the first one does, round sends the rest
+// of enoughProbes at once, so that the peer need not wait for them.
 func (p *prober) round() error {
 	end := time.Now().Add(probeEvery)
-	w := netip.AddrPortFrom(p.req.From, p.req.Port)
-	to := netip.AddrPortFrom(p.req.To, p.req.Port)
-	probe := segment.Build(w, to, segment.SYN, p.nonce, uint32(len(p.sent)))
-	p.sent = append(p.sent, time.Now())
-	if err := p.raw.send(probe, p.req.To, p.index); err != nil {
-		return fmt.Errorf("send to the peer: %w", err)
+	if err := p.send(1); err != nil {
+		return err
 	}
 	if err := p.wire.SetReadDeadline(end); err != nil {
 		return err
@@ -209,6 +219,9 @@ func (p *prober) round() error {
 		}
 		if number, ok := p.decode(p.buf[:n]); ok && !p.returned && number < len(p.sent) {
 			p.returned, p.rtt = true, time.Since(p.sent[number])
+			if err := p.send(enoughProbes - 1); err != nil {
+				return err
+			}
 		}
 	}
 }
