@@ -172,8 +172,8 @@ func (m *Machine) updateIsolation() {
 	case isolated && m.state == Backup:
 		claiming := m.pending == claiming
 		m.becomeFault(why)
-		if claiming {
-			m.fault.mustRelease = true // the abandoned Claim may still succeed
+		if claiming && m.keptFor == 0 { // the abandoned Claim may still succeed; a kept VIP is fenced again instead
+			m.fault.mustRelease = true
 			m.startRequest(releasing)
 		}
 	case isolated && m.standsBy():

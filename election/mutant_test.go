@@ -48,6 +48,7 @@ var mutants = []mutant{
 	{"E4: a claim after three intervals", "config.go", "missedAdverts = 4", "missedAdverts = 3"},
 	{"E11: an adopted VIP stays for ever", "backup.go", "\tm.keptFor = WhyAdopted\n", ""},
 	{"E18: a barred node claims", "machine.go", " && a.barredBy == \"\"", ""},
+	{"E12: an abandoned claim releases a kept VIP", "fence.go", "if claiming && m.keptFor == 0 {", "if claiming {"},
 	{"E4: no skew", "config.go", "time.Duration(rank) * max(", "0 * time.Duration(rank) * max("},
 	{"E4: nobody is asked", "query.go", "\tm.sendRound(to, via)\n", "\t_, m.queries.askedAt = to, m.now\n"},
 	{"E4: any nonce will do", "query.go", "q.nonce == nonce", "nonce != 0"},

@@ -702,3 +702,13 @@ func TestE4ABackupThatBecomesFitLongAfterAYieldAsksFirst(t *testing.T) {
 		}
 	}
 }
+
+func TestANodeThatIsCutOffAgainWhileItClaimsKeepsTheVIPFenced(t *testing.T) {
+	m := newActive(t, testConfig())
+	m.Step(m.now, Isolated{Yes: true})
+	m.Step(m.now, Isolated{})
+	now := tickUntil(t, m, func(a Action) bool { _, ok := a.(Claim); return ok })
+	if acts := m.Step(now, Isolated{Yes: true}); index[Release](acts) >= 0 || m.state != Fault || !m.Fenced() {
+		t.Errorf("got %+v and %+v, want Fault, fenced, and no Release", m.Status(), acts)
+	}
+}
