@@ -109,12 +109,14 @@ type group struct {
 	reportedLossy *string
 }
 
-// Events that a group's goroutines send to the loop: the result of a slow action, and a report from the vip.Claimer.
+// Events that a group's goroutines send to the loop: the result of a slow action, a claim that was not tried because
+// the interface has no carrier, and a report from the vip.Claimer.
 type (
 	actionDone struct {
 		g  *group
 		ev election.Event
 	}
+	claimSkipped struct{ g *group }
 	claimerEvent struct {
 		g  *group
 		ev vip.Event
@@ -416,6 +418,7 @@ func (g *group) enqueue(action func(context.Context) event, what string) {
 }
 
 func (g *group) actionFunc(a election.Action) func(context.Context) event {
+	reportedDown := !g.downAt.IsZero()
 	return func(ctx context.Context) event {
 		switch a := a.(type) {
 		case election.Probe:
@@ -426,6 +429,10 @@ func (g *group) actionFunc(a election.Action) func(context.Context) event {
 			}
 			return actionDone{g, election.Probed{Token: a.Token, Owner: mac, Err: err}}
 		case election.Claim:
+			// A failed claim removes the VIPs, which would break the connections of a node that has kept them.
+			if keeps := g.claimer.Summary().Held && !g.movedByHook; keeps && (reportedDown || g.lacksCarrier(ctx)) {
+				return claimSkipped{g}
+			}
 			return actionDone{g, election.Claimed{Token: a.Token, Err: g.claimer.Claim(ctx)}}
 		case election.Release:
 			return actionDone{g, election.Released{Token: a.Token, Err: g.claimer.Release(ctx)}}
@@ -437,6 +444,12 @@ func (g *group) actionFunc(a election.Action) func(context.Context) event {
 		}
 		return nil
 	}
+}
+
+// lacksCarrier asks the kernel for the carrier, because its notifications of a flapping link can be a second late.
+func (g *group) lacksCarrier(ctx context.Context) bool {
+	st, err := g.link.State(ctx)
+	return err == nil && !st.Carrier
 }
 
 // close releases the VIPs, whatever the group's state. It then stops suppressing the kernel's ARP and NDP replies for

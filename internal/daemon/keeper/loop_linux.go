@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -250,6 +251,8 @@ func (l *loop) handle(ev event) {
 		l.peers.Take(ev)
 	case actionDone:
 		l.step(ev.g, ev.ev)
+	case claimSkipped: // an isolated node abandons its claim, and keeps its connections (E12, isolation)
+		ev.g.segment.isolate(time.Now(), cmp.Or(ev.g.downAt, time.Now()))
 	case claimerEvent:
 		l.handleClaimerEvent(ev.g, ev.ev)
 	case children.Started:

@@ -77,6 +77,7 @@ var mutants = []struct{ rule, file, old, new, outage string }{
 	{"command: a reload changes no priority", "loop", "gc.election.Priority,", "election.DefaultPriority,", ""},
 
 	{"stalls: isolation is not damped", "segment", "s.dampedWait()-p.quiet", "0", ""},
+	{"stalls: a claim without a carrier removes a kept VIP", "group", "return claimSkipped{g}", "", ""},
 	{"stalls: a lost carrier is damped", "segment", "if !s.g.downAt.IsZero() {", "if false {", ""},
 	{"stalls: a peer is not told of a rehearsal", "readiness", "Rehearses: rehearses,", "", ""},
 	{"stalls: the election knows no pause_time", "groupconfig", "(c.Cluster), PauseTime: c.Proxy.PauseTime,", "(c.Cluster),", ""},

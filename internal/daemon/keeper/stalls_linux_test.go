@@ -111,6 +111,31 @@ func TestAStallingNetworkCutsNoSession(t *testing.T) {
 	})
 }
 
+func TestAFlappingCarrierCutsNoSession(t *testing.T) {
+	const total = 15 * time.Second
+	forSeeds(t, func(t *testing.T, rng *rand.Rand) {
+		l := oneOf(rng, layout{}, layout{}, layout{twoNetworks: true}, layout{vip: "spread = true"})
+		length := oneOf(rng, 100*ms, 300*ms, 500*ms, 800*ms)
+		gap := oneOf(rng, length, 2*length, 4*length)
+		t.Logf("%+v, down for %v, up for %v", l, length, gap)
+		atSite(t, l, func(t *testing.T, s *site) {
+			s.startSessions(rng, total, 8*time.Second)
+			s.run(time.Second)
+			for _, b := range s.all {
+				b.flap(drawStalls(rng, length, gap, total))
+			}
+			s.run(total + length)
+			s.until("one balancer is active, and the others are its backups", s.isCalm)
+			if t.Logf("%d sessions, %d moves", s.sessions, s.moves-1); s.sessions < 10 {
+				t.Errorf("only %d clients could connect", s.sessions)
+			}
+			for _, cut := range s.cuts {
+				t.Error(cut)
+			}
+		})
+	})
+}
+
 // stallFor makes a balancer's cable stall once, from now on.
 func (b *balancer) stallFor(d time.Duration) {
 	once := stalls{{time.Now(), time.Now().Add(d)}}
@@ -225,6 +250,25 @@ func TestRuleTheVIPLeavesAFlappingLinkDespiteDamping(t *testing.T) {
 			}
 		}
 	})
+}
+
+// At some of these moments, lb1 has just proved that it can receive, and is about to claim.
+func TestRuleADrainSurvivesACarrierThatIsLostDuringATakeover(t *testing.T) {
+	for after := time.Duration(0); after <= 100*ms; after += 20 * ms {
+		atSite(t, layout{}, func(t *testing.T, s *site) {
+			s.lb1.openSession(time.Minute)
+			s.lb1.stallFor(time.Second)
+			s.run(15 * time.Second)
+			if state := s.lb1.machine.State(); state != election.Draining {
+				t.Fatalf("lb1 is %v, want draining", state)
+			}
+			s.lb2.losePower()
+			s.lb1.flap(stalls{{time.Now().Add(after), time.Now().Add(after + 300*ms)}})
+			if s.run(2 * time.Second); s.owner != s.lb1 || len(s.cuts) > 0 {
+				t.Errorf("carrier lost after %v: %v, cut %q; want lb1 active, and nothing cut", after, s, s.cuts)
+			}
+		})
+	}
 }
 
 func TestRuleAPreferredBalancerThatKeepsStallingWaitsAMinute(t *testing.T) {

@@ -33,6 +33,14 @@ func (all stalls) pass(at time.Time) time.Time {
 	return at
 }
 
+// flap takes a balancer's carrier away for each of the periods. No frame passes meanwhile.
+func (b *balancer) flap(periods stalls) {
+	for _, p := range periods {
+		b.site.after(time.Until(p.from), func() { b.front = dead; b.setCarrier(false) })
+		b.site.after(time.Until(p.to), func() { b.front = port{}; b.setCarrier(true) })
+	}
+}
+
 // cable connects a balancer to the VIP's segment.
 type cable struct{ in, out stalls }
 
@@ -82,7 +90,7 @@ func (s *site) startSessions(rng *rand.Rand, total, longest time.Duration) {
 func (b *balancer) acceptsPackets() bool { return b.hasVIP() || b.forwarding.out.Carries }
 
 func (b *balancer) openSession(lasts time.Duration) {
-	if !b.acceptsPackets() {
+	if !b.acceptsPackets() || b.front.deaf {
 		return
 	}
 	s, c := b.site, &session{at: b}
@@ -107,10 +115,12 @@ func (c *session) send() {
 func (c *session) arrive(b, from *balancer) {
 	s, table := b.site, b.table.Load()
 	switch {
-	case b == c.at || c.ended:
+	case b == c.at || c.ended || b.front.deaf || b.unpowered:
 	case table != nil && (from == nil || !slices.Contains(table.Peers, from.addrOn(frontNet))):
 		to := s.balancerAt(table.Peers[0])
 		s.after(ms, func() { s.travel(func() { c.arrive(to, b) }, s.way(frontNet, b, to)...) })
+	case c.at.front == dead && b.machine.Status().Epoch < c.at.machine.Status().Epoch:
+		c.end() // a known limit: the session's balancer has lost its link before b could hear of its claim
 	case b.acceptsPackets():
 		c.cut(b, "has sent a reset")
 	}
