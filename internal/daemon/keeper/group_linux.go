@@ -419,6 +419,7 @@ func (g *group) enqueue(action func(context.Context) event, what string) {
 
 func (g *group) actionFunc(a election.Action) func(context.Context) event {
 	reportedDown := !g.downAt.IsZero()
+	mayIsolate := g.segment.everAnswered // only a neighbour's frame ends an isolation
 	return func(ctx context.Context) event {
 		switch a := a.(type) {
 		case election.Probe:
@@ -430,7 +431,7 @@ func (g *group) actionFunc(a election.Action) func(context.Context) event {
 			return actionDone{g, election.Probed{Token: a.Token, Owner: mac, Err: err}}
 		case election.Claim:
 			// A failed claim removes the VIPs, which would break the connections of a node that has kept them.
-			if keeps := g.claimer.Summary().Held && !g.movedByHook; keeps && (reportedDown || g.lacksCarrier(ctx)) {
+			if keeps := g.claimer.Summary().Held; keeps && mayIsolate && (reportedDown || g.lacksCarrier(ctx)) {
 				return claimSkipped{g}
 			}
 			return actionDone{g, election.Claimed{Token: a.Token, Err: g.claimer.Claim(ctx)}}

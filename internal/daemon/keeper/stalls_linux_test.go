@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -266,6 +267,24 @@ func TestRuleADrainSurvivesACarrierThatIsLostDuringATakeover(t *testing.T) {
 			s.lb1.flap(stalls{{time.Now().Add(after), time.Now().Add(after + 300*ms)}})
 			if s.run(2 * time.Second); s.owner != s.lb1 || len(s.cuts) > 0 {
 				t.Errorf("carrier lost after %v: %v, cut %q; want lb1 active, and nothing cut", after, s, s.cuts)
+			}
+		})
+	}
+}
+
+// A keeper that has adopted the VIP without a carrier has heard no neighbour, so nothing might ever end its isolation.
+func TestRuleAClaimIsSkippedOnlyIfANeighbourHasAnswered(t *testing.T) {
+	for _, answered := range []bool{true, false} {
+		atSite(t, layout{}, func(t *testing.T, s *site) {
+			claim := make(chan func(context.Context) event, 1)
+			s.lb1.setCarrier(false)
+			s.lb1.inLoop(func() {
+				s.lb1.segment.everAnswered = answered
+				claim <- s.lb1.actionFunc(election.Claim{})
+			})
+			s.run(ms)
+			if _, skipped := (<-claim)(t.Context()).(claimSkipped); skipped != answered {
+				t.Errorf("a neighbour has answered: %v; the claim is skipped: %v", answered, skipped)
 			}
 		})
 	}
