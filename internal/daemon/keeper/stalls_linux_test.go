@@ -203,21 +203,28 @@ func TestRuleASwitchThatFailsPortByPortDoesNotSlowFailoverDown(t *testing.T) {
 
 // To lb2, the two stalls are one silence, in which both balancers have claimed the VIP.
 func TestRuleTwoStallsThatOverlapAreDamped(t *testing.T) {
-	atSite(t, layout{}, func(t *testing.T, s *site) {
-		const short = 190 * ms // neither balancer calls itself isolated
-		second := stalls{{time.Now().Add(150 * ms), time.Now().Add(150*ms + short)}}
-		s.lb1.stallFor(short)
-		s.lb2.cable = cable{second, second}
-		s.run(5 * time.Second)
-		if claims := s.owner.machine.Status().Epoch - 1; claims != 2 {
-			t.Fatalf("got %d claims, want 2: %v", claims, s)
-		}
-		for _, b := range s.all {
-			if d := b.machine.Damping(); d.Moves != 2 {
-				t.Errorf("%s: got %+v, want damping after 2 moves", b.hostname, d)
+	const (
+		length  = 210 * ms // an active notices a backup's silence from 200 ms on, and neither calls itself isolated yet
+		overlap = 40 * ms
+	)
+	for phase := time.Duration(0); phase < 80*ms; phase += 10 * ms { // between two adverts of the backup
+		atSite(t, layout{}, func(t *testing.T, s *site) {
+			s.run(phase)
+			from := time.Now().Add(length - overlap)
+			second := stalls{{from, from.Add(length)}}
+			s.lb1.stallFor(length)
+			s.lb2.cable = cable{second, second}
+			s.run(5 * time.Second)
+			if claims := s.owner.machine.Status().Epoch - 1; claims != 2 {
+				t.Fatalf("phase %v: got %d claims, want 2: %v", phase, claims, s)
 			}
-		}
-	})
+			for _, b := range s.all {
+				if d := b.machine.Damping(); d.Moves != 2 {
+					t.Errorf("phase %v, %s: got %+v, want damping after 2 moves", phase, b.hostname, d)
+				}
+			}
+		})
+	}
 }
 
 func TestRuleARehearsalDoesNotSlowFailoverDown(t *testing.T) {
