@@ -91,10 +91,12 @@ func (s *site) withYoungActive() {
 	s.untilAdvert()
 }
 
-// powerLossWithoutBudget cuts the power of a young active when the backup has no ARP frame of that urgency left.
+// powerLossWithoutBudget cuts the power of a young active when the backup has just used up its ARP frames of that urgency.
 func powerLossWithoutBudget(u vip.Urgency) func(*site) time.Duration {
 	return func(s *site) time.Duration {
-		s.withYoungActive()
+		s.restartBoth()
+		s.run(800 * ms) // the backup has sent no frame in the last second, so none expires early
+		s.untilAdvert()
 		for s.lb2.segment.shared.budget.Take(u) {
 		}
 		s.lb1.losePower()
@@ -125,7 +127,7 @@ var outages = []outage{
 		},
 	},
 	{
-		name: "power loss when the backup has no ARP budget", after: "to probe it | up to", takes: 1000 * ms,
+		name: "power loss when the backup has no ARP budget", after: "to probe it | up to", takes: 1039 * ms,
 		fault: powerLossWithoutBudget(vip.Urgent),
 	},
 	{
