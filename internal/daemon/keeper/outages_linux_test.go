@@ -348,6 +348,21 @@ var outages = []outage{
 	},
 }
 
+// sweep tries the fault after each advert of its cycle, and returns the longest outage.
+func (o outage) sweep(t *testing.T) (worst time.Duration) {
+	for phase, interval := time.Duration(0), time.Duration(0); phase <= o.cycle; phase += interval {
+		synctest.Test(t, func(t *testing.T) {
+			s := startSite(t, o.layout, phase)
+			interval = s.config.Cluster.AdvertInterval
+			worst = max(worst, o.fault(s).Truncate(ms))
+		})
+		if t.Failed() {
+			t.FailNow()
+		}
+	}
+	return worst
+}
+
 // With the default settings, the decisions after a fault take no longer than the documents say.
 func TestDocumentedOutages(t *testing.T) {
 	for _, o := range outages {
@@ -355,16 +370,11 @@ func TestDocumentedOutages(t *testing.T) {
 			t.Parallel()
 			const document = "docs/failover/failures.md"
 			documented := findTime(t, document, regexp.QuoteMeta(o.after)+` (?:nothing|([\d.]+) (m?s)\b)`)
-			var worst time.Duration
-			for phase, interval := time.Duration(0), time.Duration(0); phase <= o.cycle; phase += interval {
-				synctest.Test(t, func(t *testing.T) {
-					s := startSite(t, o.layout, phase)
-					interval = s.config.Cluster.AdvertInterval
-					worst = max(worst, o.fault(s).Truncate(ms))
-				})
-				if t.Failed() {
-					return
-				}
+			tolerance := min(o.cycle, reconcileInterval)
+			worst := o.sweep(t)
+			// The race detector shuffles goroutines, so one sweep can miss the worst order. More can only raise the result.
+			for again := 3; again > 0 && o.cycle > 0 && worst < o.takes-tolerance; again-- {
+				worst = max(worst, o.sweep(t))
 			}
 			t.Logf("%d outage-ms of the documented %v", worst.Milliseconds(), documented)
 			switch {
@@ -372,7 +382,7 @@ func TestDocumentedOutages(t *testing.T) {
 				t.Errorf("it takes %v, but %s says %v", worst, document, documented)
 			case worst < documented/2 && o.mostly == "":
 				t.Errorf("it takes only %v, but %s says %v", worst, document, documented)
-			case (worst - o.takes).Abs() > min(o.cycle, reconcileInterval):
+			case (worst - o.takes).Abs() > tolerance:
 				t.Errorf("it takes %v, want %v; see whether the %v of %s are still right", worst, o.takes, documented, document)
 			}
 		})
