@@ -84,19 +84,17 @@ func (s *site) restartBoth() time.Duration {
 	return time.Second + s.until("a balancer has the VIP", func() bool { return s.owner != nil })
 }
 
-// withYoungActive restarts the pair, and returns just after an advert of an lb1 that has been active for a second.
-func (s *site) withYoungActive() {
+// withYoungActive restarts the pair, and returns just after an advert of an lb1 that has been active for that long.
+func (s *site) withYoungActive(age time.Duration) {
 	s.restartBoth()
-	s.run(time.Second)
+	s.run(age)
 	s.untilAdvert()
 }
 
 // powerLossWithoutBudget cuts the power of a young active when the backup has just used up its ARP frames of that urgency.
 func powerLossWithoutBudget(u vip.Urgency) func(*site) time.Duration {
 	return func(s *site) time.Duration {
-		s.restartBoth()
-		s.run(800 * ms) // the backup has sent no frame in the last second, so none expires early
-		s.untilAdvert()
+		s.withYoungActive(800 * ms) // the backup has sent no frame in the last second, so none expires early
 		for s.lb2.segment.shared.budget.Take(u) {
 		}
 		s.lb1.losePower()
@@ -121,7 +119,7 @@ var outages = []outage{
 	{
 		name: "power loss after a restart", after: "or after another fault | up to", takes: 80 * ms,
 		fault: func(s *site) time.Duration {
-			s.withYoungActive()
+			s.withYoungActive(time.Second)
 			s.lb1.losePower()
 			return s.takeover()
 		},
