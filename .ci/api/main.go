@@ -1,5 +1,5 @@
-// Command api compares the exported API with that of each release, by apidiff. It fails if a program that compiles with a
-// release might not compile now. It runs at the top of a clone with the whole history.
+// Command api compares the exported API with that of the last release, by apidiff. It fails if a program that compiles with
+// that release might not compile now. It runs at the top of a clone with the whole history.
 package main
 
 import (
@@ -8,7 +8,6 @@ import (
 	"log"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 
 	"golang.org/x/exp/apidiff"
@@ -19,40 +18,24 @@ import (
 
 const module = "github.com/tandem-lb/tandem"
 
-// excused are released changes that apidiff reports, although programs go on compiling.
-var excused = []string{
-	"./lbcore.DefaultH2Window: value changed from 1048576 to 8388608",
-	"./lbcore/route.MaxRules: value changed from 1000 to 10000",
-
-	// The old names are aliases of the new ones.
-	"./lbcore.Limits: changed from Limits to " + module + "/lbcore/option.Limits",
-	"./lbcore.PoolTimeouts: changed from PoolTimeouts to " + module + "/lbcore/option.PoolTimeouts",
-	"./lbcore.FrontendTimeouts: changed from FrontendTimeouts to " + module + "/lbcore/option.FrontendTimeouts",
-	"./lbcore.FrontendConfig.Limits: changed from Limits to " + module + "/lbcore/option.Limits",
-	"./lbcore.FrontendConfig.Timeouts: changed from FrontendTimeouts to " + module + "/lbcore/option.FrontendTimeouts",
-	"./lbcore.PoolConfig.Timeouts: changed from PoolTimeouts to " + module + "/lbcore/option.PoolTimeouts",
-}
-
 func main() {
 	log.SetFlags(0)
 	now, err := load(".")
 	if err != nil {
 		log.Fatal(err)
 	}
-	broken := false
-	for _, release := range pinned.Releases {
-		was, err := loadRelease(release)
-		if err != nil {
-			log.Fatalf("%s: %v", release, err)
-		}
-		for _, change := range apidiff.ModuleChanges(was, now).Changes {
-			if !change.Compatible && !slices.Contains(excused, change.Message) {
-				fmt.Printf("incompatible with %s: %s\n", release, change.Message)
-				broken = true
-			}
-		}
-		fmt.Println("compared", len(was.Packages), "packages with", release)
+	was, err := loadRelease(pinned.Last)
+	if err != nil {
+		log.Fatalf("%s: %v", pinned.Last, err)
 	}
+	broken := false
+	for _, change := range apidiff.ModuleChanges(was, now).Changes {
+		if !change.Compatible {
+			fmt.Printf("incompatible with %s: %s\n", pinned.Last, change.Message)
+			broken = true
+		}
+	}
+	fmt.Println("compared", len(was.Packages), "packages with", pinned.Last)
 	if broken {
 		os.Exit(1)
 	}

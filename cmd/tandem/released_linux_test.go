@@ -32,8 +32,7 @@ func commandLines() (lines []string) {
 
 func TestReleasedCommandsAndFlagsAreStillThere(t *testing.T) {
 	t.Setenv("TANDEM_SOCKET", "")
-	// The second release showed no default here, and refused to run without a value.
-	pinned.Lines(t, "5ffb9af", "testdata/%s-commands.txt", commandLines(), `tandem leave --socket "" string "" ""`)
+	pinned.Lines(t, "testdata/%s-commands.txt", commandLines())
 	if got := []int{exitDone, exitFailed, exitUsage, exitUnreachable}; !slices.Equal(got, []int{0, 1, 2, 3}) {
 		t.Errorf("the exit codes are %v", got)
 	}
@@ -41,7 +40,7 @@ func TestReleasedCommandsAndFlagsAreStillThere(t *testing.T) {
 
 // The types of the control socket are pinned in package control.
 func TestReleasedJSONOfCommandsIsWrittenAsBefore(t *testing.T) {
-	pinned.JSON(t, "5ffb9af", "testdata/%s.json", map[string]any{
+	pinned.JSON(t, "testdata/%s.json", map[string]any{
 		"backends": display.BackendList{}, "doctor": doctor.Finding{}, "import": importer.Result{}, "logs": display.LogLine{},
 		"members --watch": display.MemberChange{}, "rehearse": rehearse.Report{}, "reload --node all": nodeReload{}, "route": trace.Result{},
 		"version": build{}, "apply": applyOutput{}, "history": historyOutput{},

@@ -54,6 +54,7 @@ var copied = []struct {
 	{from: "docs/tandem.schema.json", to: shareDir + "/"},
 	{from: "docs/tandem.toml.5", to: "/usr/share/man/man5/tandem.toml.5.gz"},
 	{from: "README.md"},
+	{from: "CHANGELOG.md"},
 	{from: "docs/README.md"},
 	{from: "docs/*/*"},
 	{from: "deploy/examples/*", to: docDir + "/examples/"},

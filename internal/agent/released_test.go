@@ -10,7 +10,7 @@ import (
 )
 
 func TestTheReleasedJSONOfTheSocketIsReadAndWrittenAsBefore(t *testing.T) {
-	pinned.JSON(t, "140785cc", "testdata/%s.json", map[string]any{"status": Status{}, "command": socketCommand{}, "error": socketError{}})
+	pinned.JSON(t, "testdata/%s.json", map[string]any{"status": Status{}, "command": socketCommand{}, "error": socketError{}})
 }
 
 func TestReleasedRoutesAreStillThere(t *testing.T) {

@@ -3,7 +3,6 @@ package config
 import (
 	"fmt"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"reflect"
 	"regexp"
@@ -307,19 +306,5 @@ func TestTheSnippetsOfTheDocumentsParse(t *testing.T) {
 	}
 	if n < 2 {
 		t.Errorf("only %d snippets were found", n)
-	}
-}
-
-// These files contain every key of the first released version. They must remain valid.
-func TestEveryReleasedKeyStillParses(t *testing.T) {
-	for _, r := range references {
-		path := filepath.Join("testdata", "released", r.file)
-		text, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := r.parse(path, text); err != nil {
-			t.Errorf("a file that was good is refused:\n%v", err)
-		}
 	}
 }

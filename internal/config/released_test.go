@@ -29,22 +29,20 @@ func keyPaths(t reflect.Type, path string) (all []string) {
 	return all
 }
 
-// The files are the references of the releases without their comments. The list also has keys that exclude each other.
-func TestEveryKeyOfTheLaterReleasedVersionsStillParses(t *testing.T) {
+// The files are the references of the last release without their comments. The list also has keys that exclude each other.
+func TestEveryReleasedKeyStillParses(t *testing.T) {
 	var keys []string
 	for _, r := range references {
 		keys = append(keys, keyPaths(r.root, strings.TrimSuffix(r.file, ".toml"))...)
-		for _, release := range pinned.Since("5ffb9af") {
-			text, err := os.ReadFile(filepath.Join("testdata", release, r.file))
-			if err == nil {
-				_, err = r.parse(r.file, text)
-			}
-			if err != nil {
-				t.Errorf("a file that was good in %s is refused:\n%v", release, err)
-			}
+		text, err := os.ReadFile(filepath.Join("testdata", pinned.Last, r.file))
+		if err == nil {
+			_, err = r.parse(r.file, text)
+		}
+		if err != nil {
+			t.Errorf("a file that was good in the last release is refused:\n%v", err)
 		}
 	}
-	pinned.Lines(t, "5ffb9af", "testdata/%s/keys.txt", keys)
+	pinned.Lines(t, "testdata/%s/keys.txt", keys)
 }
 
 // 'tandem keygen --witness judge' of the release has made the file, from a balancer key of 32 times the letter a.

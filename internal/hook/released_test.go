@@ -36,5 +36,5 @@ func variables() (lines []string) {
 }
 
 func TestReleasedEventsAndVariablesAreStillThere(t *testing.T) {
-	pinned.Lines(t, "5ffb9af", "testdata/%s-variables.txt", variables())
+	pinned.Lines(t, "testdata/%s-variables.txt", variables())
 }

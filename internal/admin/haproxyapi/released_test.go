@@ -12,5 +12,5 @@ func TestReleasedColumnsKeepTheirPlaces(t *testing.T) {
 	for i, name := range columns {
 		places = append(places, fmt.Sprint(i, " ", name))
 	}
-	pinned.Lines(t, "140785cc", "testdata/%s-columns.txt", places)
+	pinned.Lines(t, "testdata/%s-columns.txt", places)
 }

@@ -10,5 +10,5 @@ import (
 // Users' alert rules and boards depend on the names of metrics and labels.
 func TestReleasedMetricsKeepTheirNamesKindsAndLabels(t *testing.T) {
 	firstThreeColumns := regexp.MustCompile(`(?m)^\| .tandem_([^|]*\|){3}`)
-	pinned.Lines(t, "5ffb9af", "testdata/%s-metrics.txt", firstThreeColumns.FindAllString(Document(), -1))
+	pinned.Lines(t, "testdata/%s-metrics.txt", firstThreeColumns.FindAllString(Document(), -1))
 }

@@ -15,7 +15,7 @@ import (
 )
 
 func TestReleasedMessagesAreReadAndWrittenAsBefore(t *testing.T) {
-	pinned.JSON(t, "140785cc", "testdata/%s.json", map[string]any{
+	pinned.JSON(t, "testdata/%s.json", map[string]any{
 		"request": rollout.Request{}, "response": rollout.Response{}, "hello": hello{}, "bundle": config.Bundle{}, "ledger": storedLedger{},
 	})
 }

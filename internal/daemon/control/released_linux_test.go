@@ -14,7 +14,7 @@ import (
 )
 
 func TestReleasedMessagesBetweenBalancersAreReadAndWrittenAsBefore(t *testing.T) {
-	pinned.JSON(t, "140785cc", "testdata/%s/messages.json", map[string]any{
+	pinned.JSON(t, "testdata/%s/messages.json", map[string]any{
 		"counts request": limits.Request{}, "counts response": limits.Response{}, "sync request": overrides.SyncRequest{}, "sync response": overrides.SyncResponse{},
 	})
 }

@@ -84,5 +84,5 @@ var releasedTypes = map[string]any{
 }
 
 func TestWhatWasReleasedIsReadAndWrittenAsBefore(t *testing.T) {
-	pinned.JSON(t, "fe7f843", "testdata/%s.json", releasedTypes)
+	pinned.JSON(t, "testdata/%s.json", releasedTypes)
 }

@@ -7,5 +7,5 @@ import (
 )
 
 func TestAProgramThatMovesTheVIPGetsTheReleasedJSON(t *testing.T) {
-	pinned.JSON(t, "140785cc", "testdata/%s.json", map[string]any{"request": moverRequest{}})
+	pinned.JSON(t, "testdata/%s.json", map[string]any{"request": moverRequest{}})
 }

@@ -165,7 +165,6 @@ var parts = []part{
 	{"internal/test/delivery", nil, "tests files, packages and the systems made of them"},
 	{"internal/test/doctest", nil, "reads the documents for tests that hold them to what they say"},
 	{"internal/test/e2e", imports("lab test/kit test/sessions forward/conntrack forward/handover forward/dsr sys/nft config"), "tests processes; of their packages it needs only the lists of a host's sockets, tables and tracked connections, and what a start would read"},
-	{"internal/test/exported", imports("election membership vip lbcore lbcore/check lbcore/option lbcore/password lbcore/route"), "uses the public packages as other programs do"},
 	{"internal/test/guest", nil, "boots another kernel, and knows the tests only as programs"},
 	{"internal/test/ipctest", imports("daemon/ipc config/settings test/testenv"), "plays a process of a balancer"},
 	{"internal/test/kit", imports("lab vip test/testenv"), "a site, its faults and its clients, alike for Tandem and its peers"},

@@ -66,7 +66,7 @@ func TestTheProgramRepeatsEachGodebugLine(t *testing.T) {
 
 // What the top folder holds: the program, and what Go and GitHub look for there.
 var (
-	program = []string{"cmd", "vip", "election", "lbcore", "membership", "deploy", "docs", "Vagrantfile", "go.mod", "README.md"}
+	program = []string{"cmd", "vip", "election", "lbcore", "membership", "deploy", "docs", "Vagrantfile", "go.mod", "README.md", "CHANGELOG.md"}
 	needed  = []string{"go.sum", "internal", ".ci", ".dockerignore", ".github", ".gitattributes", ".gitignore", "LICENSE"}
 )
 

@@ -63,7 +63,7 @@ type Document struct {
 // error if there are none.
 func Files(root string) ([]string, error) {
 	var files []string
-	for _, pattern := range []string{"README.md", "docs/*.md", "docs/*/*.md", ".github/*.md"} {
+	for _, pattern := range []string{"README.md", "CHANGELOG.md", "docs/*.md", "docs/*/*.md", ".github/*.md"} {
 		found, err := filepath.Glob(filepath.Join(root, pattern))
 		if err != nil {
 			return nil, err

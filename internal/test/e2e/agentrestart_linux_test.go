@@ -17,7 +17,7 @@ func TestSessionsOutliveARestartOfTheAgent(t *testing.T) {
 
 func TestThisVersionAndTheReleasedOneAreAPairForAnAgentsUpgrade(t *testing.T) {
 	s := newSite(t)
-	s.exes = map[string]string{"web1": s.needReleased("b5204b93")}
+	s.exes = map[string]string{"web1": s.needReleased()}
 	restartAgent(s, "tcp")
 }
 

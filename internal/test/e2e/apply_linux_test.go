@@ -444,16 +444,6 @@ func TestApplyIsRefusedUnlessEachBalancerAllowsIt(t *testing.T) {
 	p.refused("lb1", "lb2 does not take part", "rollback")
 }
 
-func TestThisVersionAndTheReleasedOneAreAPairThatRefusesApply(t *testing.T) {
-	p := newApplyPair(newSite(t))
-	p.exes = map[string]string{"lb2": p.needReleased("5ffb9af")}
-	p.put(p.file("lb2"), strings.Replace(p.conf, "apply = true", "", 1))
-	p.ready()
-	p.put(p.file("lb1"), p.conf+plainWeb(81))
-	p.refused("lb1", "lb2 does not take part: it runs an older version of Tandem", "apply")
-	p.run("lb1", "+ frontend.", "reload", "--dry-run")
-}
-
 func TestApplyRefusesTheAddressOfALiveHostAndABalancerLeavesItToThatHost(t *testing.T) {
 	p := newApplyPair(newSite(t))
 	p.ready()

@@ -4,12 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
-
-	"github.com/tandem-lb/tandem/internal/test/pinned"
 )
 
 const twoStatic = `backends = ["192.168.42.21:3000", "192.168.42.22:3000"]` + "\n"
@@ -88,53 +84,29 @@ func TestTheGossipKeyChangesNoBalancerAndNoAgent(t *testing.T) {
 	}
 }
 
-// The first releases do not sign overrides. Theirs count because their adverts are signed, not because of their version.
 func TestThisVersionAndTheReleasedOneAreAPairForOverrides(t *testing.T) {
-	t.Parallel()
-	for _, released := range pinned.Releases {
-		t.Run(released, func(t *testing.T) {
-			s := newSite(t)
-			old := s.needReleased(released)
-			s.exes = map[string]string{"lb1": old}
-			gossip := s.keyed("", twoStatic)
-			s.startLB("lb1", "lb2")
-			active := s.untilOwnedBy("")
-			s.untilHeard(active, "active")
-			s.untilHeard(other(active), "backup")
-			const first, second = "192.168.42.21:3000", "192.168.42.22:3000"
-			for _, lb := range []string{"lb1", "lb2"} {
-				s.untilMembers(lb, map[string]string{"lb1": "alive", "lb2": "alive"})
-				s.untilOverridden(lb, first, "")
-			}
-			for _, lb := range []string{"lb1", "lb2"} {
-				if out := s.run(lb, "drain", first); !strings.Contains(out, other(lb)+" did the same") {
-					t.Error(out)
-				}
-				s.untilOverridden(other(lb), first, "drain")
-				s.run(other(lb), "ready", first)
-				s.untilOverridden(lb, first, "")
-			}
-			s.run("lb2", "event", "deploy")
-			s.run("lb2", "keys", "add", s.keyFile("new.key", key('n')))
-			if slices.Contains(pinned.Since("140785cc"), released) {
-				return // it sends nothing unsigned
-			}
-
-			s.exes = map[string]string{"web3": old}
-			s.restart("lb1")
-			startWithGossipKey(s, gossip)
-			s.run("web3", "maint", second)
-			for _, lb := range []string{"lb1", "lb2"} {
-				s.until(lb+" refuses unsigned overrides", func() (bool, string) {
-					log := strings.Join(s.logs[lb].Last(1000), "\n")
-					return regexp.MustCompile(`refused unsigned manual settings.* from=web3`).MatchString(log), "not in its log"
-				})
-				if got := overridden(s, lb, second); got != "" {
-					t.Errorf("on %s the backend has the manual state %q", lb, got)
-				}
-			}
-		})
+	s := newSite(t)
+	s.exes = map[string]string{"lb1": s.needReleased()}
+	s.keyed("", twoStatic)
+	s.startLB("lb1", "lb2")
+	active := s.untilOwnedBy("")
+	s.untilHeard(active, "active")
+	s.untilHeard(other(active), "backup")
+	const first = "192.168.42.21:3000"
+	for _, lb := range []string{"lb1", "lb2"} {
+		s.untilMembers(lb, map[string]string{"lb1": "alive", "lb2": "alive"})
+		s.untilOverridden(lb, first, "")
 	}
+	for _, lb := range []string{"lb1", "lb2"} {
+		if out := s.run(lb, "drain", first); !strings.Contains(out, other(lb)+" did the same") {
+			t.Error(out)
+		}
+		s.untilOverridden(other(lb), first, "drain")
+		s.run(other(lb), "ready", first)
+		s.untilOverridden(lb, first, "")
+	}
+	s.run("lb2", "event", "deploy")
+	s.run("lb2", "keys", "add", s.keyFile("new.key", key('n')))
 }
 
 // The overrides need more than one message. lb2 has no state directory, so it gets all of them again after its restart.

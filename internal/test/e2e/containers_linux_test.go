@@ -13,7 +13,6 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 	"github.com/tandem-lb/tandem/internal/test/doctest"
-	"github.com/tandem-lb/tandem/internal/test/pinned"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -181,7 +180,7 @@ func TestContainersOnTwoHostsAreUpgradedFromTheReleasedVersion(t *testing.T) {
 	testenv.ForFullCI(t)
 	testenv.NeedRoot(t, "Docker Engine")
 	s := newSite(t)
-	released := s.needReleased(pinned.Last())
+	released := s.needReleased()
 	p := newDockerPair(s)
 	p.setUp(released)
 	p.upgrade(os.Getenv(binaryVar))

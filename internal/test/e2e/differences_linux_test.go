@@ -242,13 +242,3 @@ func TestATypoInOneBalancersVIPIsTrouble(t *testing.T) {
 		})
 	}
 }
-
-func TestThisVersionAndTheReleasedOneAreAPairThatIsNotCompared(t *testing.T) {
-	h := newHalves(newSite(t))
-	h.exes = map[string]string{"lb2": h.needReleased("5ffb9af")}
-	h.begin("lb1", h.base)
-	h.untilOwnedBy("lb1")
-	h.begin("lb2", h.base)
-	h.untilTold("lb1", "status", "not compared", "does not tell whether it would start")
-	h.untilTold("lb1", "handover", "is active", "was not compared, since lb2 does not tell")
-}

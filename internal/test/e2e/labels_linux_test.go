@@ -265,22 +265,6 @@ ca_file = %q
 	untilVisited(s, vip, trust, map[string]string{"http://wiki.example.com/ Cookie:a=b": "404"})
 }
 
-// A released balancer routes by its file, and finds the services of the labels in its pools.
-func TestThisVersionAndTheReleasedOneAreAPairForLabels(t *testing.T) {
-	s := newSite(t)
-	s.exes = map[string]string{"lb1": s.needReleased("5ffb9af")}
-	gossip := s.keyed("", "")
-	s.conf = strings.ReplaceAll(s.conf, "web", "s3")
-	s.startLB("lb1")
-	s.conf = strings.Replace(s.conf, `pool = "s3"`, "pool = \"s3\"\nlabel_hosts = [\"*.example.com\"]", 1)
-	s.startLB("lb2")
-	d := s.dockerHost("web1", gossip)
-	d.listen(9000, 9001)
-	d.run("store", twoServices)
-	untilVisited(s, bothBalancers[0], nil, map[string]string{"http://s3.example.com/": "200 9000 /"})
-	untilVisited(s, bothBalancers[1], nil, map[string]string{"http://s3.example.com/": "302 https://s3.example.com/", "http://other.example.org/": "200 9000 /"})
-}
-
 // An agent in a container ends like a killed one, so this is its upgrade.
 func TestRoutesOutliveARestartOfTheirAgent(t *testing.T) {
 	s := newSite(t)

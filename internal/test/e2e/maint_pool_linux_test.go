@@ -59,19 +59,3 @@ func TestAPoolInMaintenanceShowsItsPageAfterAFailoverToo(t *testing.T) {
 	s.run(backup, "ready", "web/*")
 	s.untilServedBy("web1", "web3") // web2 still drains
 }
-
-func TestThisVersionAndTheReleasedOneAreAPairForAPoolInMaintenance(t *testing.T) {
-	s := newSite(t)
-	s.exes = map[string]string{"lb1": s.needReleased("5ffb9af")}
-	s.keyed("", twoStatic)
-	s.startLB("lb1", "lb2")
-	for _, lb := range []string{"lb1", "lb2"} {
-		s.untilMembers(lb, map[string]string{"lb1": "alive", "lb2": "alive"})
-		s.untilOverridden(lb, "192.168.42.21:3000", "")
-	}
-	if out := s.run("lb2", "maint", "web"); !strings.Contains(out, "lb1 refuses it: it runs an older version, which goes on serving the pool") {
-		t.Error(out)
-	}
-	s.run("lb2", "drain", "192.168.42.21:3000") // the list that carries this has the pool's setting, too
-	s.untilOverridden("lb1", "192.168.42.21:3000", "drain")
-}

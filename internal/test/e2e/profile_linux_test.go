@@ -37,30 +37,3 @@ func TestEachProcessGivesItsProfilesWhileClientsAreServed(t *testing.T) {
 	wantProfile(p.site, "web2", "agent.Run", "goroutine", "--socket", "/run/agent.sock")
 	p.refused(lb, `no process "speaker"; it runs keeper`, "profile", "heap", "speaker")
 }
-
-// An older proxy would hang up over the request, and be killed with its connections.
-func TestThisVersionAndTheReleasedOneAreAPairForProfilesOfAnAdoptedProxy(t *testing.T) {
-	s := newSite(t)
-	s.exes = map[string]string{"lb1": s.needReleased("b5204b93")}
-	s.serveWho("web1")
-	s.conf = strings.Replace(translationConf("", "", "backends = ['192.168.42.21:7000']"), `"nat"`, `"tcp"`, 1)
-	restartKeeper := func() {
-		s.kill(s.process("lb1", "keeper"))
-		_ = s.ended("lb1") // by SIGKILL
-		s.startLB("lb1")
-		s.untilSays("lb1", "status --json", `"doing": "draining"`)
-	}
-	s.startLB("lb1")
-	s.until("web1 answers", func() (bool, string) { _, err := s.askWho(7); return err == nil, fmt.Sprint(err) })
-	sessions, old := s.openWho("tcp", vip, 2), s.pidInside(s.process("lb1", "proxy"))
-	delete(s.exes, "lb1")
-	restartKeeper()
-	if _, err := s.tandem("lb1", "profile", "heap", fmt.Sprint(old)); err == nil || !strings.Contains(err.Error(), "a version before 1.2") {
-		t.Errorf("the profile of the older proxy: %v", err)
-	}
-	s.checkWho("after the refusal", sessions)
-
-	present := s.pidInside(s.process("lb1", "proxy"))
-	restartKeeper()
-	wantProfile(s, "lb1", "proxy.Run", "goroutine", fmt.Sprint(present))
-}

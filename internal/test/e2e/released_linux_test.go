@@ -19,10 +19,10 @@ import (
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
-// A pair is upgraded one node after the other, so this version must work together with each of pinned.Releases.
+// A pair is upgraded one node after the other, so this version must work together with the last release.
 
-// The outer process builds the released versions, since modules may have to be fetched. It tells the process inside
-// the lab in which folder the binaries are, or why they are missing.
+// The outer process builds the last release, since modules may have to be fetched. It tells the process inside
+// the lab where the binary is, or why it is missing.
 const (
 	releasedVar        = "TANDEM_E2E_RELEASED"
 	releasedMissingVar = "TANDEM_E2E_RELEASED_MISSING"
@@ -41,23 +41,17 @@ func wantsReleased() bool {
 	return testenv.All() || matches || strings.Contains(pattern, "Released")
 }
 
-// buildReleased takes the released versions out of the git history and compiles them. The binaries are kept for later
-// runs.
+// buildReleased takes the last release out of the git history and compiles it. The binary is kept for later runs.
 func buildReleased(dir string) {
-	for _, released := range pinned.Releases {
-		if released != pinned.Last() && testenv.CurrentTier() != testenv.Full {
-			continue
-		}
-		binary, err := cachedReleased(dir, released)
-		if err != nil {
-			os.Setenv(releasedMissingVar, err.Error())
-			return
-		}
-		os.Setenv(releasedVar, filepath.Dir(binary))
+	if binary, err := cachedReleased(dir); err != nil {
+		os.Setenv(releasedMissingVar, err.Error())
+	} else {
+		os.Setenv(releasedVar, binary)
 	}
 }
 
-func cachedReleased(dir, released string) (binary string, err error) {
+func cachedReleased(dir string) (binary string, err error) {
+	const released = pinned.Last
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return "", err
@@ -80,31 +74,23 @@ func cachedReleased(dir, released string) (binary string, err error) {
 	return binary, os.Rename(draft, binary)
 }
 
-// One node and one app run a released version, the others this one.
+// One node and one app run the last release, the others this one.
 func TestThisVersionAndTheReleasedOneAreAPair(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
-		name, since string // the first release that has the feature
-		test        func(s *site, old string)
-	}{
-		{"proxy", "fe7f843", mixedProxies},
-		{"spread", "5ffb9af", mixedSpread},
-		{"forward", "5ffb9af", mixedForwarding},
-		{"apply", "140785cc", mixedApply},
+	for name, test := range map[string]func(s *site, old string){
+		"proxy": mixedProxies, "spread": mixedSpread, "forward": mixedForwarding, "apply": mixedApply,
 	} {
-		for _, released := range pinned.Since(c.since) {
-			t.Run(released+" "+c.name, func(t *testing.T) {
-				s := newSite(t)
-				c.test(s, mix(s, released))
-			})
-		}
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t)
+			test(s, mix(s))
+		})
 	}
 }
 
-// mix lets lb1 and web1 run a released version, and returns its path.
-func mix(s *site, released string) (old string) {
+// mix lets lb1 and web1 run the last release, and returns its path.
+func mix(s *site) (old string) {
 	s.t.Helper()
-	old = s.needReleased(released)
+	old = s.needReleased()
 	s.exes = map[string]string{"lb1": old, "web1": old}
 	return old
 }
@@ -244,61 +230,51 @@ func mixedApply(s *site, old string) {
 // Each version takes over the connections that it has copied from the other: those that came with the whole table, and
 // those that came one by one.
 func TestThisVersionAndTheReleasedOneAreAPairForCopies(t *testing.T) {
-	t.Parallel()
-	for _, released := range pinned.Since("140785cc") {
-		t.Run(released, func(t *testing.T) {
-			s := newPushSite(t)
-			mix(s.site, released)
-			s.boot("lb1")
-			s.untilOwnedBy("lb1")
-			s.connect(1)
-			for _, active := range balancers {
-				s.boot(other(active))
-				s.untilCopied()
-				s.connect(1)
-				if now, _ := s.untilCopied(); now != active {
-					t.Fatalf("%s is active, want %s", now, active)
-				}
-				s.power(active, false)
-				s.push("after the power loss of " + active)
-				s.power(active, true)
-			}
-		})
+	s := newPushSite(t)
+	mix(s.site)
+	s.boot("lb1")
+	s.untilOwnedBy("lb1")
+	s.connect(1)
+	for _, active := range balancers {
+		s.boot(other(active))
+		s.untilCopied()
+		s.connect(1)
+		if now, _ := s.untilCopied(); now != active {
+			t.Fatalf("%s is active, want %s", now, active)
+		}
+		s.power(active, false)
+		s.push("after the power loss of " + active)
+		s.power(active, true)
 	}
 }
 
 // A balancer of each version gets its majority from a balancer of the other, and then from a witness of the other.
 func TestThisVersionAndTheReleasedOneAreAPairForVotes(t *testing.T) {
-	t.Parallel()
-	for _, released := range pinned.Since("140785cc") {
-		t.Run(released, func(t *testing.T) {
-			s := newSafeSite(t)
-			mix(s.site, released)
-			s.makeWitnessKey("judge") // by the release
-			began, active := time.Now(), s.pair()
-			for range 2 {
-				s.untilSpareVoters(0, balancers...)
-				s.untilLinked(active)
-				s.until("the VIP is handed over", func() (bool, string) {
-					out, err := s.tandem(active, "handover", "--to", other(active))
-					return err == nil || s.net.Owner() == other(active), fmt.Sprint(out, err)
-				})
-				active = s.untilOwnedBy(other(active))
-				s.untilServedBy("web1", "web2")
-			}
-			for range 2 {
-				s.exes["web2"] = s.exes[active]
-				s.startWitness()
-				s.untilSpareVoters(1, balancers...)
-				active = losePower(s.site, active, func() { s.untilServedBy("web1", "web2") })
-				s.untilSpareVoters(1, balancers...)
-				s.stopWitness()
-				s.untilSpareVoters(0, balancers...)
-			}
-			if most := s.mostOwners(began); most > 1 {
-				t.Errorf("the VIP had %d owners at once", most)
-			}
+	s := newSafeSite(t)
+	mix(s.site)
+	s.makeWitnessKey("judge") // by the release
+	began, active := time.Now(), s.pair()
+	for range 2 {
+		s.untilSpareVoters(0, balancers...)
+		s.untilLinked(active)
+		s.until("the VIP is handed over", func() (bool, string) {
+			out, err := s.tandem(active, "handover", "--to", other(active))
+			return err == nil || s.net.Owner() == other(active), fmt.Sprint(out, err)
 		})
+		active = s.untilOwnedBy(other(active))
+		s.untilServedBy("web1", "web2")
+	}
+	for range 2 {
+		s.exes["web2"] = s.exes[active]
+		s.startWitness()
+		s.untilSpareVoters(1, balancers...)
+		active = losePower(s.site, active, func() { s.untilServedBy("web1", "web2") })
+		s.untilSpareVoters(1, balancers...)
+		s.stopWitness()
+		s.untilSpareVoters(0, balancers...)
+	}
+	if most := s.mostOwners(began); most > 1 {
+		t.Errorf("the VIP had %d owners at once", most)
 	}
 }
 

@@ -60,28 +60,3 @@ command = ["/bin/sh", "-c", "umask 0; echo $TANDEM_NODE:$TANDEM_EVENT >> %s"]
 	s.signal(active, syscall.SIGTERM)
 	takeover("draining")
 }
-
-func TestWithSafetyTheHookDoesNotWaitForAReleasedVersion(t *testing.T) {
-	s := newSafeSite(t)
-	s.exes = map[string]string{"lb1": s.needReleased("140785cc")} // it does not know the question
-	file := filepath.Join(openDir(t), "hooks")
-	s.conf += fmt.Sprintf(`
-[[hook]]
-events = ["active"]
-command = ["/bin/sh", "-c", "umask 0; echo $TANDEM_NODE > %s"]
-`, file)
-	active := s.startAll()
-	for moves := 0; moves < 1 || active != "lb2"; moves++ {
-		s.untilLinked(active)
-		active = s.move(active)
-		s.untilOwnedBy(active)
-		s.until("the hook runs on "+active, func() (bool, string) {
-			text, _ := os.ReadFile(file)
-			return strings.TrimSpace(string(text)) == active, string(text)
-		})
-		s.untilDrained(other(active))
-	}
-	s.until("lb2 has seen the refusal", func() (bool, string) {
-		return strings.Contains(strings.Join(s.logs["lb2"].Last(1000), "\n"), "do not wait for a balancer of an older version"), ""
-	})
-}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab/fault"
-	"github.com/tandem-lb/tandem/internal/test/pinned"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -232,7 +231,7 @@ func TestThisVersionAndTheReleasedOneAreAPairForAKilledKeeper(t *testing.T) {
 			needLab(t)
 			q := parseSequence(t, "| active | keeper-kill/1s +5s")
 			c := newCluster(t, q)
-			c.exes = map[string]string{old: c.needReleased(pinned.Last())}
+			c.exes = map[string]string{old: c.needReleased()}
 			if err := c.keepConnections(q); err != nil {
 				t.Error(err)
 			}

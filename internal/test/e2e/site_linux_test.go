@@ -19,7 +19,6 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
-	"github.com/tandem-lb/tandem/internal/test/pinned"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -282,14 +281,12 @@ func (s *site) configured(host, text string) {
 	s.start(host, "lb", "--config", path)
 }
 
-// needReleased returns the path of a released version, or ends the test. Only the full tier grows with each release.
-func (s *site) needReleased(released string) string {
+// needReleased returns the path of the last release, or ends the test.
+func (s *site) needReleased() string {
 	s.t.Helper()
-	if released != pinned.Last() {
-		testenv.ForFullCI(s.t)
+	binary := os.Getenv(releasedVar)
+	if binary == "" {
+		testenv.Missing(s.t, "the last release: %s", cmp.Or(os.Getenv(releasedMissingVar), "it is built if -run has the word Released"))
 	}
-	if why := os.Getenv(releasedMissingVar); why != "" || os.Getenv(releasedVar) == "" {
-		testenv.Missing(s.t, "release %s: %s", released, cmp.Or(why, "it is built if -run has the word Released"))
-	}
-	return filepath.Join(os.Getenv(releasedVar), "tandem-"+released)
+	return binary
 }

@@ -168,16 +168,8 @@ func TestBothBalancersCarryAnIPv6VIP(t *testing.T) {
 }
 
 // A balancer that is not configured to share gets no connections. All else works as without spread.
-func TestAPairSharesOnlyIfBothWantTo(t *testing.T) { newSite(t).sharesNothing() }
-
-// The same holds for one that is too old to share.
-func TestThisVersionAndTheReleasedOneAreAPairThatSharesNothing(t *testing.T) {
+func TestAPairSharesOnlyIfBothWantTo(t *testing.T) {
 	s := newSite(t)
-	s.exes = map[string]string{"lb2": s.needReleased("fe7f843")}
-	s.sharesNothing()
-}
-
-func (s *site) sharesNothing() {
 	s.conf = spreadConf()
 	s.startLB("lb1")
 	s.conf = pairConf("")

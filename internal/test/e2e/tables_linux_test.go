@@ -11,7 +11,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/tandem-lb/tandem/internal/test/pinned"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -202,7 +201,7 @@ func TestThisKeeperAndTheReleasedOneTakeOverEachOthersTables(t *testing.T) {
 				testenv.ForFullCI(t)
 			}
 			c := newCell(t, modeNamed(name), allSurroundings[0])
-			released := c.needReleased(pinned.Last())
+			released := c.needReleased()
 			lb := c.startSteady()
 			for _, next := range []string{released, "", released} {
 				c.killKeeper(lb)

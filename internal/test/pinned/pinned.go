@@ -1,4 +1,4 @@
-// Package pinned lists the releases, and holds this version to what they wrote. The present types must read their JSON,
+// Package pinned lists the releases, and holds this version to what the last one wrote. The present types must read its JSON,
 // and write all of its fields again. New fields are allowed, and so are new lines in a list.
 package pinned
 

@@ -1,7 +1,6 @@
 package pinned
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -9,11 +8,14 @@ import (
 	"testing"
 )
 
-// Releases are the commits of the releases, the oldest first. The tests of each guard go through this list, so after a new
-// row they name the files that are missing. Those of [JSON], [Values] and [Lines] are written in the tree of the release, by
+// Last is the commit of the last release, version 1.6. Programs that follow its manual keep working, and it forms a pair
+// with this version. The files of [JSON] and [Lines] are written in the tree of the release, by
 //
-//	TANDEM_PIN=COMMIT go test -run Released ./...
-var Releases = []string{
+//	TANDEM_PIN=1 go test -run Released ./...
+const Last = "f47b7900"
+
+// releases are the commits of all releases, the oldest first.
+var releases = []string{
 	"fe7f843",
 	"5ffb9af",
 	"140785cc", // version 1.0
@@ -22,60 +24,43 @@ var Releases = []string{
 	"62486b9a", // version 1.3
 	"5e88a7fb", // version 1.4
 	"3c14a866", // version 1.5
+	Last,
 }
 
-// Last returns the newest release.
-func Last() string { return Releases[len(Releases)-1] }
+// Since returns a release and all later ones. It is for the tests of stored data, which must open whichever release wrote it.
+func Since(first string) []string { return releases[slices.Index(releases, first):] }
 
-// Since returns a release and all later ones.
-func Since(first string) []string { return Releases[slices.Index(Releases, first):] }
+// pinning reports whether the files of the last release are to be written.
+func pinning() bool { return os.Getenv("TANDEM_PIN") != "" }
 
-// pinning returns the release whose files are to be written; usually none.
-func pinning() string { return os.Getenv("TANDEM_PIN") }
-
-// JSON calls [Check] for each release from first on. The %s in path stands for the release.
-func JSON(t *testing.T, first, path string, types map[string]any) {
+// JSON calls [Check] with the file of the last release. The %s in path stands for its commit.
+func JSON(t *testing.T, path string, types map[string]any) {
 	t.Helper()
-	if release := pinning(); release != "" {
-		if err := Write(fmt.Sprintf(path, release), types); err != nil {
+	path = fmt.Sprintf(path, Last)
+	if pinning() {
+		if err := Write(path, types); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for _, release := range Since(first) {
-		Check(t, fmt.Sprintf(path, release), types)
-	}
+	Check(t, path, types)
 }
 
-// Lines checks that each line of each release from first on is still one of now. The %s in path stands for the release.
-// excused are lines that were changed on purpose.
-func Lines(t *testing.T, first, path string, now []string, excused ...string) {
+// Lines checks that each line in the file of the last release is still one of now. The %s in path stands for its commit.
+func Lines(t *testing.T, path string, now []string) {
 	t.Helper()
-	EachLine(t, first, path, now, func(line string) error {
-		if !slices.Contains(now, line) && !slices.Contains(excused, line) {
-			return errors.New("gone or different")
-		}
-		return nil
-	})
-}
-
-// EachLine calls check with each line of each release from first on. now are the lines that this version would pin.
-func EachLine(t *testing.T, first, path string, now []string, check func(line string) error) {
-	t.Helper()
-	if release := pinning(); release != "" {
-		if err := os.WriteFile(fmt.Sprintf(path, release), []byte(strings.Join(now, "\n")+"\n"), 0o644); err != nil {
+	path = fmt.Sprintf(path, Last)
+	if pinning() {
+		if err := os.WriteFile(path, []byte(strings.Join(now, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for _, release := range Since(first) {
-		text, err := os.ReadFile(fmt.Sprintf(path, release))
-		if err != nil || len(text) == 0 {
-			t.Fatalf("release %s has no lines: %v", release, err)
-		}
-		for line := range strings.Lines(string(text)) {
-			line = strings.TrimSpace(line)
-			if err := check(line); err != nil {
-				t.Errorf("%s had %s: %v", release, line, err)
-			}
+	text, err := os.ReadFile(path)
+	if err != nil || len(text) == 0 {
+		t.Fatalf("%s has no lines: %v", path, err)
+	}
+	for line := range strings.Lines(string(text)) {
+		if line = strings.TrimSpace(line); !slices.Contains(now, line) {
+			t.Errorf("the last release had %s, which is gone or different", line)
 		}
 	}
 }

@@ -272,27 +272,6 @@ func TestWhatBalancersSayOfSpreadingArrives(t *testing.T) {
 	}
 }
 
-// The first version ended before the shares, the second one before the metric, the third one before lost.
-func TestWhatOlderVersionsSayOfSpreadingArrives(t *testing.T) {
-	want := aSpread()
-	want.Spread.Lost = ""
-	b := appendSpread(nil, want.Group, want.Spread)
-	arrives := func(b []byte) {
-		t.Helper()
-		if got, err := parseSpread(b); err != nil || !cmp.Equal(got, want, compareMessages) {
-			t.Errorf("%+v, %v; want %+v", got.Spread, err, want.Spread)
-		}
-	}
-	third := b[:len(b)-1]
-	arrives(third)
-	second := third[:len(third)-4]
-	want.Spread.Metric = 0
-	arrives(second)
-	first := second[:len(second)-2-len(want.Spread.Shares)]
-	want.Spread.Shares = ""
-	arrives(first)
-}
-
 func FuzzParseLater(f *testing.F) {
 	for _, t := range []Message{aSpread(), aReadiness(), someFlows(), {Group: "g", Flows: []dsr.Flow{}}, {Pools: []byte("{}")}} {
 		f.Add(appendMessage(nil, t)[2:])
