@@ -50,6 +50,8 @@ type Frontend struct {
 	Sources         Sources        `json:"sources"`
 	KeySecret       []byte         `json:"key_secret,omitempty"` // for limits by key
 
+	Protocol string `json:"protocol,omitempty" toml:"protocol" default:"both" oneof:"both,tcp,udp"` // the only one that modes forward and nat carry; empty: both
+
 	// In mode nat, these repeat two settings of the pool for the keeper, which knows no pools.
 	NATByAddress   bool `json:"nat_by_address,omitempty"` // the policy is a hash of the source
 	NATCloseOnDown bool `json:"nat_close_on_down,omitempty"`

@@ -139,7 +139,7 @@ func servicesOf(frontends []settings.Frontend) (all []dsr.Service) {
 		if !f.Forwards() || f.NAT() {
 			continue
 		}
-		s := dsr.Service{Port: f.Addr().Port(), TCP: f.Tunnel, UDP: f.Idle}
+		s := dsr.Service{Port: f.Addr().Port(), TCP: f.Tunnel, UDP: f.Idle, NoTCP: f.Protocol == "udp", NoUDP: f.Protocol == "tcp"}
 		if a := f.Addr().Addr(); a.IsValid() && !a.IsUnspecified() {
 			s.VIPs = []netip.Addr{a}
 		}

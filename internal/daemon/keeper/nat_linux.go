@@ -28,6 +28,7 @@ func natServicesOf(c *config.Config, vips []netip.Addr) (all []nat.Service) {
 			Name: f.Listen, Pool: f.Pool, VIPs: served, Port: f.Addr().Port(), KeepClient: f.NATSource == settings.NATFromClient,
 			Allow: nat.ClientsIn(f.Sources.Allow), Deny: nat.ClientsIn(f.Sources.Deny),
 			TCP: f.Tunnel, UDP: f.Idle, ByAddress: f.NATByAddress, CloseOnDown: f.NATCloseOnDown,
+			NoTCP: f.Protocol == "udp", NoUDP: f.Protocol == "tcp",
 		}
 		s.Source, _ = netip.ParseAddr(f.NATSource) // invalid for the two words
 		all = append(all, s)
@@ -204,7 +205,7 @@ func (g *group) abortClientsFromVIPs() {
 	}
 	g.node.goBackground(func(ctx context.Context) {
 		n, err := g.host.abortConnections(context.WithoutCancel(ctx), vips, func(f handover.Flow) bool { // also if the keeper stops
-			return slices.ContainsFunc(services, func(s nat.Service) bool { return s.Serves(f.Client) })
+			return slices.ContainsFunc(services, func(s nat.Service) bool { return !s.NoTCP && s.Serves(f.Client) })
 		})
 		if n > 0 {
 			g.log.Warn("ended the connections of this host's clients that had a VIP as their source; make them bind the host's own address", "connections", n)

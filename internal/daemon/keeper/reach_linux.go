@@ -136,8 +136,11 @@ func (g *group) reachConfig() reach.Config {
 // layer4Services returns the probe targets for the frontends that the kernel serves by direct server return or NAT. The
 // parameter own lists this host's addresses, which are used to recognise backends that run on this host.
 func (g *group) layer4Services(own []netip.Prefix) (all []reach.Service) {
-	add := func(addr netip.Addr, port uint16, mode reach.Mode, hasBackend bool) {
+	add := func(addr netip.Addr, port uint16, carries func(udp bool) bool, mode reach.Mode, hasBackend bool) {
 		for _, udp := range []bool{false, true} {
+			if !carries(udp) {
+				continue
+			}
 			all = append(all, reach.Service{
 				Listen: netip.AddrPortFrom(addr, port),
 				UDP:    udp, Mode: mode, HasBackend: hasBackend,
@@ -147,7 +150,7 @@ func (g *group) layer4Services(own []netip.Prefix) (all []reach.Service) {
 	for _, s := range g.layer4.services {
 		for _, addr := range g.vips {
 			if s.VIPs == nil || slices.Contains(s.VIPs, addr) {
-				add(addr, s.Port, reach.Forward, false)
+				add(addr, s.Port, s.Carries, reach.Forward, false)
 			}
 		}
 	}
@@ -164,7 +167,7 @@ func (g *group) layer4Services(own []netip.Prefix) (all []reach.Service) {
 			// Skip a VIP that has no usable backend of its address family, since NAT would have no destination for the
 			// probe.
 			if backends := plan.Backends[s.Name]; slices.ContainsFunc(backends, serves) {
-				add(addr, s.Port, reach.NAT, slices.ContainsFunc(backends, here))
+				add(addr, s.Port, s.Carries, reach.NAT, slices.ContainsFunc(backends, here))
 			}
 		}
 	}

@@ -112,40 +112,45 @@ func (t *Table) rules(batch *nft.Batch, device int) {
 	b.Chain(nft.Netdev, t.name, nft.Chain{Name: "ingress", Hook: nft.HookIngress, Device: t.cfg.Device, Priority: hookPriority})
 	b.rule("ingress", nft.NotForUs(), nft.Accept)
 	b.rule("ingress", nft.Probe, nft.Accept)
-	chains := make(map[string]string) // by family and ports
+	chains := make(map[string]string) // by family and services
 	for _, vip := range t.cfg.VIPs {
 		vip = vip.Unmap()
-		var ports []uint16
-		for _, s := range t.cfg.Services {
-			if s.VIPs == nil || slices.Contains(s.VIPs, vip) {
-				ports = append(ports, s.Port)
-			}
-		}
+		services := slices.DeleteFunc(slices.Clone(t.cfg.Services), func(s Service) bool { return s.VIPs != nil && !slices.Contains(s.VIPs, vip) })
 		f := nft.IPOf(vip)
-		key := fmt.Sprint(f.Name, ports)
+		key := fmt.Sprint(f.Name, services)
 		if chains[key] == "" {
 			chains[key] = fmt.Sprint("services", len(chains))
-			b.dispatchRules(f, chains[key], ports)
+			b.dispatchRules(f, chains[key], services)
 		}
 		b.rule("ingress", f.To(vip), nft.Goto(chains[key]))
 	}
 }
 
 // dispatchRules make a chain that finds the service of a packet for a VIP.
-func (b builder) dispatchRules(f *nft.IP, chain string, ports []uint16) {
+func (b builder) dispatchRules(f *nft.IP, chain string, services []Service) {
 	b.chain(chain)
 	b.rule(chain, f.LaterFragment, nft.Goto(fragmentsOf(f)))
 	b.rule(chain, f.FirstFragment, nft.ForgetFlow(fragmentsOf(f), datagramKey(f)...))
 	for _, p := range protocols {
-		for _, port := range ports {
+		for _, port := range portsOf(services, p.number) {
 			b.rule(chain, nft.Protocol(p.number), f.Tuple().ToPort(port), nft.Goto(flowsOf(p.name, port, f)))
 		}
 	}
 	for _, p := range protocols {
-		for _, port := range ports {
+		for _, port := range portsOf(services, p.number) {
 			b.rule(chain, f.TooBig(p.number), f.QuotedTuple().ToPort(port), nft.Goto(errorsOf(flowsOf(p.name, port, f))))
 		}
 	}
+}
+
+// portsOf returns the ports of the services that carry a protocol.
+func portsOf(services []Service, protocol byte) (ports []uint16) {
+	for _, s := range services {
+		if s.Carries(protocol == unix.IPPROTO_UDP) {
+			ports = append(ports, s.Port)
+		}
+	}
+	return ports
 }
 
 // serviceRules make the maps and chains that find the backend for a packet of a service.

@@ -51,13 +51,18 @@ type Config struct {
 	Services []Service
 }
 
-// Service is one port of the VIPs, for TCP and UDP.
+// Service is one port of the VIPs, for TCP, UDP or both.
 type Service struct {
 	Port uint16
 	VIPs []netip.Addr  // nil: all VIPs of the table
 	TCP  time.Duration // how long a silent connection is remembered
 	UDP  time.Duration // the same for flows of datagrams
+
+	NoTCP, NoUDP bool // the packets of that protocol are left to this host
 }
+
+// Carries reports whether the service forwards UDP, or else TCP.
+func (s Service) Carries(udp bool) bool { return udp && !s.NoUDP || !udp && !s.NoTCP }
 
 // Backend is a server that packets are sent to.
 type Backend struct {

@@ -53,9 +53,10 @@ func (b builder) hostHooks() {
 		t := f.Tuple()
 		toVIP, fromVIP := nft.In(setVIPs+f.Name, f.Dest), nft.In(setVIPs+f.Name, f.Source)
 		back := t.Reversed()
-		for _, protocol := range []nft.Part{tcp, udp} {
+		for _, p := range transports {
+			protocol := p.match
 			b.rule("zone_in", f.Packets(), protocol, fromVIP, toPublished(f), nft.NotFromLocal, nft.Accept)
-			for _, ours := range []func(*nft.IP, nft.Tuple) nft.Part{toService, fromBackend} {
+			for _, ours := range []func(*nft.IP, nft.Tuple) nft.Part{p.toService, fromBackend} {
 				b.rule("zone_out", f.Packets(), protocol, toVIP, ours(f, t), nft.NotToLocal, nft.SetZone(hostZone))
 				b.rule("zone_out", f.Packets(), protocol, nft.In(setRelayed+f.Name, f.Dest), ours(f, t), nft.SetZone(hostZone), nft.MarkToStay)
 				b.rule("zone_in", f.Packets(), protocol, nft.In(setRelayed+f.Name, f.Source), ours(f, back), nft.ToLocal, nft.SetZone(hostZone), nft.Accept)
@@ -63,7 +64,7 @@ func (b builder) hostHooks() {
 				b.rule("zone_in", f.Packets(), protocol, fromVIP, ours(f, back), nft.FromLocal, nft.Drop)
 				b.rule("zone_in", f.Packets(), protocol, fromVIP, ours(f, back), nft.ToLocal, nft.SetZone(hostZone))
 			}
-			b.rule("dnat_out", f.Packets(), protocol, toService(f, t), nft.ToLocal, nft.Goto("choose"+f.Name))
+			b.rule("dnat_out", f.Packets(), protocol, p.toService(f, t), nft.ToLocal, nft.Goto("choose"+f.Name))
 		}
 		b.rule("snat_in", translated(f), nft.Goto("source"+f.Name))
 		b.rule("output", translated(f), nft.Goto("count"+f.Name))

@@ -34,12 +34,14 @@ type Network struct {
 	Subnet netip.Prefix // invalid: it is in no subnet of this host
 }
 
-// Service is one port of some VIPs, for TCP and UDP.
+// Service is one port of some VIPs, for TCP, UDP or both.
 type Service struct {
 	Name string
 	Pool string // only for the status
 	VIPs []netip.Addr
 	Port uint16
+
+	NoTCP, NoUDP bool // the packets of that protocol are left to this host
 
 	// Backends see the client's address if KeepClient is set, and else Source if it is of the client's family. Otherwise
 	// they see the VIP that the client has asked for, or another one if only that is in their subnet.
@@ -56,6 +58,9 @@ type Service struct {
 func (s *Service) Serves(at netip.AddrPort) bool {
 	return s.Port == at.Port() && slices.Contains(s.VIPs, at.Addr())
 }
+
+// Carries reports whether the service translates UDP, or else TCP.
+func (s *Service) Carries(udp bool) bool { return udp && !s.NoUDP || !udp && !s.NoTCP }
 
 // Backend is a server that connections are translated to.
 type Backend struct {
@@ -96,10 +101,10 @@ func (p *Plan) lost(s *Service, former []netip.AddrPort) (all []netip.AddrPort) 
 	return all
 }
 
-// serviceAt returns the service of an address and port; nil if there is none.
-func (c *Config) serviceAt(at netip.AddrPort) *Service {
+// serviceAt returns the service of an address, a port and a protocol; nil if there is none.
+func (c *Config) serviceAt(at netip.AddrPort, udp bool) *Service {
 	for i := range c.Services {
-		if c.Services[i].Serves(at) {
+		if c.Services[i].Serves(at) && c.Services[i].Carries(udp) {
 			return &c.Services[i]
 		}
 	}

@@ -13,6 +13,7 @@ import (
 )
 
 // A table looks like this, and has the same for IPv6. SERVICE is the connection's original destination and port.
+// Where a rule looks at the packet's own destination, @services4 stands for the set of the packet's protocol.
 //
 //	chain prerouting { ip daddr . th dport @services4 goto choose4 }
 //	chain choose4 { ip daddr VIP th dport PORT goto admitN_4 }
@@ -66,7 +67,7 @@ const (
 
 // Names of sets. The name of the address family follows, except for setOwnUDP.
 const (
-	setServices = "services"
+	setServices = "services" // of both protocols
 	setBackends = "backends"
 	setVIPs     = "vips"
 	setClosed   = "closed"
@@ -92,7 +93,24 @@ var counterSets = [...]string{"denied", "started", "unserved", "passed", "bytes_
 var (
 	families = []*nft.IP{nft.IP4, nft.IP6}
 	tcp, udp = nft.Protocol(unix.IPPROTO_TCP), nft.Protocol(unix.IPPROTO_UDP)
+
+	overTCP    = transport{match: tcp, services: "tcp_services"}
+	overUDP    = transport{match: udp, services: "udp_services", udp: true}
+	transports = []transport{overTCP, overUDP}
 )
+
+// transport is TCP or UDP.
+type transport struct {
+	match    nft.Part
+	services string // names the sets of the addresses and ports at which it is translated
+	udp      bool
+}
+
+// toService matches the packets for a service that carries the protocol. The rule must also match the protocol itself.
+func (p transport) toService(f *nft.IP, t nft.Tuple) nft.Part {
+	return nft.In(p.services+f.Name, t.Server, t.ServerPort)
+}
+
 
 func slotsOf(service int, f *nft.IP) string { return fmt.Sprintf("slots%d_%s", service, f.Name) }
 
@@ -150,6 +168,9 @@ func (b builder) body(extras bool) {
 func (b builder) sets(f *nft.IP) {
 	addrPort := []nft.Field{f.Addr, nft.Service}
 	b.set(nft.KeySet{Name: setServices + f.Name, Key: addrPort})
+	for _, p := range transports {
+		b.set(nft.KeySet{Name: p.services + f.Name, Key: addrPort})
+	}
 	b.set(nft.KeySet{Name: setBackends + f.Name, Key: addrPort})
 	b.set(nft.KeySet{Name: setVIPs + f.Name, Key: []nft.Field{f.Addr}})
 	b.set(nft.KeySet{Name: setClosed + f.Name, Key: slices.Concat(addrPort, addrPort), Timeout: closedTime, Size: maxClosed})
@@ -219,7 +240,13 @@ func (b builder) serviceRules(f *nft.IP, i int, extras bool) {
 		b.rule(admit, nft.Goto(pick))
 	}
 	for _, vip := range vipsOf(s, f) {
-		b.add(setServices+f.Name, [][]byte{addrPortKey(netip.AddrPortFrom(vip, s.Port))})
+		key := [][]byte{addrPortKey(netip.AddrPortFrom(vip, s.Port))}
+		b.add(setServices+f.Name, key)
+		for _, p := range transports {
+			if s.Carries(p.udp) {
+				b.add(p.services+f.Name, key)
+			}
+		}
 		b.rule("choose"+f.Name, f.Packets(), t.Server.Is(vip.AsSlice()), t.ToPort(s.Port), nft.Goto(admit))
 	}
 }
@@ -322,16 +349,16 @@ func (b builder) hooks() {
 	for _, f := range families {
 		t := f.Tuple()
 		ours := translated(f)
-		for _, protocol := range []nft.Part{tcp, udp} {
-			b.rule("prerouting", f.Packets(), protocol, toService(f, t), nft.Goto("choose"+f.Name))
+		for _, p := range transports {
+			b.rule("prerouting", f.Packets(), p.match, p.toService(f, t), nft.Goto("choose"+f.Name))
 		}
 		b.rule("postrouting", ours, nft.Goto("source"+f.Name))
 		b.rule("forward", ours, nft.Goto("count"+f.Name))
 		b.rule("input", ours, nft.FromLoopback, nft.Accept) // it was counted on its way out
 		b.rule("input", ours, nft.Goto("count"+f.Name))
-		b.rule("before_handover", f.Packets(), tcp, toService(f, t), nft.MarkToStay, nft.Accept)
+		b.rule("before_handover", f.Packets(), tcp, overTCP.toService(f, t), nft.MarkToStay, nft.Accept)
 		b.rule("before_handover", f.Packets(), tcp, fromBackend(f, t), nft.MarkToStay, nft.Accept)
-		b.rule("before_handover", f.Packets(), f.TooBig(unix.IPPROTO_TCP), toService(f, f.QuotedTuple()), nft.MarkToStay)
+		b.rule("before_handover", f.Packets(), f.TooBig(unix.IPPROTO_TCP), overTCP.toService(f, f.QuotedTuple()), nft.MarkToStay)
 		b.rule("before_handover", f.Packets(), f.TooBig(unix.IPPROTO_TCP), fromBackend(f, f.QuotedTuple()), nft.MarkToStay)
 	}
 	b.rule("after_handover", nft.UnmarkToStay)
@@ -341,10 +368,6 @@ func (b builder) hooks() {
 	for _, f := range families {
 		b.rule("forward", f.Packets(), nft.FromInterfaceIn(setOpened+f.Name), nft.Drop)
 	}
-}
-
-func toService(f *nft.IP, t nft.Tuple) nft.Part {
-	return nft.In(setServices+f.Name, t.Server, t.ServerPort)
 }
 
 func fromBackend(f *nft.IP, t nft.Tuple) nft.Part {
@@ -360,9 +383,9 @@ func (b builder) strayRules(chain string, toClients bool) {
 	b.rule(chain, nft.Established, nft.Accept)
 	for _, f := range families {
 		t := f.Tuple()
-		b.rule(chain, f.Packets(), tcp, toService(f, t), nft.SYN, nft.Reset)
-		b.rule(chain, f.Packets(), tcp, toService(f, t), nft.Drop)
-		b.rule(chain, f.Packets(), udp, toService(f, t), nft.Drop)
+		b.rule(chain, f.Packets(), tcp, overTCP.toService(f, t), nft.SYN, nft.Reset)
+		b.rule(chain, f.Packets(), tcp, overTCP.toService(f, t), nft.Drop)
+		b.rule(chain, f.Packets(), udp, overUDP.toService(f, t), nft.Drop)
 		answer := fromBackend(f, t)
 		if !toClients {
 			answer = append(answer, nft.In(setVIPs+f.Name, f.Dest)...)

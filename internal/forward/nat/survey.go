@@ -103,7 +103,7 @@ func newSurvey(p *Plan) *survey {
 
 // add takes in one tracked connection of the host.
 func (s *survey) add(e conntrack.Entry) {
-	service := s.plan.serviceAt(e.Service)
+	service := s.plan.serviceAt(e.Service, e.UDP)
 	if service == nil {
 		return
 	}
@@ -139,7 +139,7 @@ func (s *survey) add(e conntrack.Entry) {
 // ends reports whether a connection must end, since its backend is lost. Datagrams would go there for as long as their
 // client sends them.
 func (s *survey) ends(e conntrack.Entry) bool {
-	service := s.plan.serviceAt(e.Service)
+	service := s.plan.serviceAt(e.Service, e.UDP)
 	if service == nil {
 		return false
 	}

@@ -108,7 +108,11 @@ func (t *Translator) surveySoon() {
 // retire notes the services that the next plan does not have in full.
 func (t *Translator) retire(services []Service, next *Plan) {
 	for _, s := range services {
-		if next == nil || slices.ContainsFunc(s.VIPs, func(vip netip.Addr) bool { return next.serviceAt(netip.AddrPortFrom(vip, s.Port)) == nil }) {
+		lacks := func(vip netip.Addr) bool {
+			at := netip.AddrPortFrom(vip, s.Port)
+			return !s.NoTCP && next.serviceAt(at, false) == nil || !s.NoUDP && next.serviceAt(at, true) == nil
+		}
+		if next == nil || slices.ContainsFunc(s.VIPs, lacks) {
 			t.retired = append(t.retired, s)
 		}
 	}
@@ -217,7 +221,7 @@ func (s *surveyor) survey(ctx context.Context) (again bool, _ error) {
 	err = tracked.List(func(e conntrack.Entry) {
 		now.add(e)
 		var err error
-		if service := plan.serviceAt(e.Service); service == nil && retired.serviceAt(e.Service) != nil {
+		if service := plan.serviceAt(e.Service, e.UDP); service == nil && retired.serviceAt(e.Service, e.UDP) != nil {
 			err = tracked.Delete(e.Flow)
 		} else if service != nil && active {
 			if over, renew := s.timers.Observe(time.Now(), e, service); over {
