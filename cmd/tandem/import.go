@@ -38,7 +38,7 @@ func newImport() *cobra.Command {
 		Args:    cobra.MinimumNArgs(1),
 		Long: `Convert haproxy.cfg, keepalived.conf or both, and print the Tandem configuration. A report on
 standard error marks lines as "changed" if they now behave slightly differently, or "left" if
-they were left out. Afterwards, create the keys with 'tandem keygen'.
+they were left out. The result names two key files, which 'tandem keygen' makes in its folder.
 
 The exit code is 1 if a line was left out, unless it is harmless, such as tuning. Once you
 have dealt with such a line, pass --accept FILE:LINE.
@@ -153,7 +153,7 @@ func loadText(text string) error {
 	}
 	defer os.RemoveAll(dir)
 	path := filepath.Join(dir, "tandem.toml")
-	if err = os.WriteFile(path, []byte(text), 0o600); err == nil {
+	if err = errors.Join(os.WriteFile(path, []byte(text), 0o600), importer.WriteTrialKeys(dir)); err == nil {
 		_, err = config.Load(path)
 	}
 	return err

@@ -43,7 +43,7 @@ func TestMailOfANotifyProgramArrivesUnderTheUnit(t *testing.T) {
 
 	const plain = "[[hook]]\nname = \"plain\"\nevents = [\"backup\"]\ncommand = [\"/usr/local/bin/tell\"]\nuser = \"root\"\ntimeout = \"1h\"\n"
 	m.write("/etc/tandem/tandem.toml", m.run("tandem import /etc/keepalived/keepalived.conf 2> /dev/null")+"\n"+plain, 0o644)
-	m.run("rm /var/mail/root && systemctl start tandem")
+	m.run("cd /etc/tandem && tandem keygen && rm /var/mail/root && systemctl start tandem")
 	arrives("BACKUP")
 	arrives("MASTER")
 	m.until("the plain hook is reported", func() (bool, string) {

@@ -92,7 +92,7 @@ func (w *twins) run(text string) {
 	if _, err := w.hosts["lb1"].Start(lab.Command{Path: path, Args: []string{"-db", "-f", file}, Stdout: log, Stderr: log}); err != nil {
 		w.t.Fatal(err)
 	}
-	w.start("lb2", "lb", "--config", w.write("tandem.toml", r.TOML, 0o600))
+	w.start("lb2", "lb", "--config", w.write("tandem.toml", w.withImportedKeys(r.TOML), 0o600))
 }
 
 // both waits until each of the two gives the wanted answer to a question.

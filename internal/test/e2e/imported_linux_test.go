@@ -17,15 +17,36 @@ import (
 // startImported starts both balancers with what 'tandem import' makes of a keepalived.conf. lb1 has the higher priority.
 func startImported(s *site, dir, old string) {
 	s.t.Helper()
-	file := filepath.Join(dir, "keepalived.conf")
-	write(s.t, file, old)
-	conf := s.run("lb1", "import", "--node", "lb1", file)
-	if !strings.Contains(conf, "[cluster]\n") {
-		conf += "[cluster]\n"
-	}
+	conf := importKeepalived(s, dir, old)
 	for _, lb := range balancers {
 		s.configured(lb, conf)
 	}
+}
+
+// importKeepalived returns what 'tandem import' makes of a keepalived.conf. It accepts that virtual servers bypass the input chain.
+func importKeepalived(s *site, dir, old string) string {
+	s.t.Helper()
+	file := filepath.Join(dir, "keepalived.conf")
+	write(s.t, file, old)
+	args := []string{"import", "--node", "lb1", file}
+	for i, line := range strings.Split(old, "\n") {
+		if strings.HasPrefix(line, "virtual_server") {
+			args = append(args, "--accept", fmt.Sprintf("%s:%d", file, i+1))
+		}
+	}
+	return s.withImportedKeys(s.run("lb1", args...))
+}
+
+// withImportedKeys makes the keys that an imported configuration names, and returns it with their paths.
+func (s *site) withImportedKeys(conf string) string {
+	s.t.Helper()
+	dir := s.t.TempDir()
+	for _, name := range []string{"gossip.key", "balancer.key"} {
+		path := filepath.Join(dir, name)
+		s.run("lb1", "keygen", path)
+		conf = strings.Replace(conf, `"`+name+`"`, `"`+path+`"`, 1)
+	}
+	return conf
 }
 
 // keepalived has no proxy, opens no TCP port, and leaves the VIP somewhere whatever scripts with a weight say.

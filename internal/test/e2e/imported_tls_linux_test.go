@@ -20,7 +20,7 @@ listen checks
     bind :443
     server b 192.168.42.22:6443 check check-ssl verify required ca-file DIR/ca.pem
 `, "DIR", r.home))
-	r.conf = r.run("lb1", "import", r.home+"/haproxy.cfg") + "\n[[vip]]\naddress = '192.168.42.42'\n"
+	r.conf = r.withImportedKeys(r.run("lb1", "import", r.home+"/haproxy.cfg")) + "\n[[vip]]\naddress = '192.168.42.42'\n"
 	r.startLB("lb1")
 	r.expect("client$ curl -sk http://192.168.42.42/name https://192.168.42.42/name", "web1", "web2")
 }

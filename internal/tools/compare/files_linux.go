@@ -94,6 +94,9 @@ func (f files) writeTandem(text string) (name string, err error) {
 		text += "\n" + control
 	}
 	text = strings.Replace(text, control, control+fmt.Sprintf("socket = %q\n", f.ready("new")), 1)
+	if err := importer.WriteTrialKeys(f.dir); err != nil {
+		return "", err
+	}
 	name = filepath.Join(f.dir, "tandem.toml")
 	return name, os.WriteFile(name, []byte(f.authorities.rewriteTandem(text)), 0o600)
 }

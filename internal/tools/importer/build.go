@@ -128,6 +128,7 @@ type builder struct {
 	items     []Item
 	latest    map[lineKey]int         // index of each line's last item
 	lostParts map[lineKey]string      // see losePart
+	bypassing map[lineKey]string      // see markBypasses
 	guarded   map[*proxy]bool         // sections whose rules refuse ambiguous paths
 	maxFields line                    // tune.http.maxhdr, like bufsize
 	bound     []netip.AddrPort        // see listens
@@ -221,7 +222,7 @@ func newBuilder(o Options) *builder {
 	return &builder{
 		Options: o, ruled: map[position]lineResult{}, pools: map[string]*proxy{}, names: map[string]string{}, taken: map[string]bool{}, bases: map[string]string{}, users: map[string]bool{}, reached: map[string]bool{},
 		tables: map[string]*block{}, latest: map[lineKey]int{}, guarded: map[*proxy]bool{},
-		lists: map[string]*userlist{}, cookies: map[string]*proxy{}, lostParts: map[lineKey]string{}, lostOptions: lostOptions{},
+		lists: map[string]*userlist{}, cookies: map[string]*proxy{}, lostParts: map[lineKey]string{}, bypassing: map[lineKey]string{}, lostOptions: lostOptions{},
 		patterns: &patternFiles{read: o.ReadFile, dir: o.Dir, networks: map[string]*networkFile{}},
 	}
 }
@@ -259,7 +260,8 @@ func Import(sources []Source, o Options) (Result, error) {
 		return Result{}, err
 	}
 	b.keepStatusPrivate()
-	text, err := b.repair(o.ReadFile)
+	b.nameKeys()
+	text, err := b.repair(withTrialKeys(o.ReadFile))
 	if err != nil {
 		return Result{}, err
 	}
@@ -268,7 +270,7 @@ func Import(sources []Source, o Options) (Result, error) {
 		f()
 	}
 	report := b.markLost(b.markUnserved(sorted(b.items, b.files)), sources)
-	return Result{TOML: text, Report: sanitize(report)}, nil
+	return Result{TOML: text, Report: sanitize(b.markBypasses(report))}, nil
 }
 
 // repair removes parts that package config does not accept, until it accepts the rest.

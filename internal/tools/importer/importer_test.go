@@ -30,7 +30,8 @@ import (
 
 var update = flag.Bool("update", false, "write testdata/*.golden anew; read the diff before you commit")
 
-func noFile(string) ([]byte, error) { return nil, fs.ErrNotExist }
+// noFile finds only the keys that each result names.
+var noFile = withTrialKeys(func(string) ([]byte, error) { return nil, fs.ErrNotExist })
 
 // authority is a file with a certificate that may sign others.
 const authority = "/etc/ssl/certs/backends.pem"
@@ -116,7 +117,7 @@ func TestEachFeatureBecomesWhatItsGoldenFileSays(t *testing.T) {
 // checkResult checks that the result passes 'tandem check', and that every line is reported.
 func checkResult(t *testing.T, r Result, source string, readFile func(string) ([]byte, error)) {
 	t.Helper()
-	if _, err := config.Parse("imported.toml", []byte(r.TOML), readFile); err != nil {
+	if _, err := config.Parse("imported.toml", []byte(r.TOML), withTrialKeys(readFile)); err != nil {
 		t.Errorf("what was written does not pass the check:\n%s\n%v", r.TOML, err)
 	}
 	seen := map[int]bool{}

@@ -227,8 +227,7 @@ var instanceSkipReasons = map[string]string{
 }
 
 // routerID is said of virtual_router_id, which keeps the clusters of a segment apart.
-const routerID = "keys take its place: balancers with the same keys find each other on the segment by multicast, and without keys every Tandem there counts as a peer. " +
-	"Make them with tandem keygen, and name them in cluster.gossip_key_file and cluster.balancer_key_file"
+const routerID = "keys take its place: balancers with the same keys find each other on the segment by multicast"
 
 // preempts reports whether an instance takes its addresses back.
 func preempts(instance *statement) bool {
@@ -290,7 +289,7 @@ func (k *keepalivedImport) instance(s *statement) {
 		case "advert_int":
 			k.record(c.position, Changed, ownAdverts)
 		case "authentication":
-			k.skipNeedless(c, "make keys: tandem keygen balancer.key, and name it in cluster.balancer_key_file")
+			k.skipNeedless(c, "the balancer key takes its place")
 		case "accept":
 			k.record(c.position, Taken, "this is always the case")
 		default:

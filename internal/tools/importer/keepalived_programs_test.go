@@ -24,7 +24,7 @@ func importWithProgram(t *testing.T, file, script string) (*config.Config, Resul
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg, err := config.Parse("tandem.toml", []byte(r.TOML), read)
+	cfg, err := config.Parse("tandem.toml", []byte(r.TOML), withTrialKeys(read))
 	if err != nil {
 		t.Fatal(err)
 	}

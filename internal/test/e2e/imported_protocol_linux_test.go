@@ -1,0 +1,97 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"strings"
+	"testing"
+	"time"
+)
+
+// IPVS takes only the protocol that a virtual server names. The other one belongs to the director's own host.
+func TestAnImportedVirtualServerOpensOnlyItsProtocol(t *testing.T) {
+	for _, kind := range []string{"NAT", "DR"} {
+		t.Run(kind, func(t *testing.T) {
+			s := newSite(t)
+			if kind == "DR" {
+				s.must(s.hosts["web1"].Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/conf/all/arp_ignore", []byte("1"), 0) }))
+				s.must(s.hosts["web1"].Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/conf/all/arp_announce", []byte("2"), 0) }))
+				s.ip("web1", "address add 192.168.42.42/32 dev lo")
+			}
+			old := "vrrp_instance web {\n interface eth0\n virtual_ipaddress {\n  192.168.42.42\n }\n}\n"
+			for _, service := range []struct {
+				port     uint16
+				protocol string
+			}{{3000, "TCP"}, {3001, "UDP"}, {3002, "TCP"}, {3002, "UDP"}} {
+				old += fmt.Sprintf("virtual_server 192.168.42.42 %d {\n lb_kind %s\n protocol %s\n real_server 192.168.42.21 %[1]d {\n }\n}\n", service.port, kind, service.protocol)
+			}
+			for port := uint16(3000); port <= 3002; port++ {
+				s.answerWithName("web1", port)
+				s.answerWithName("lb1", port)
+			}
+			// The server is on the client's segment, so it has to see the VIP.
+			s.configured("lb1", strings.ReplaceAll(importKeepalived(s, t.TempDir(), old), "nat_source = \"client\"\n", ""))
+			s.untilState("lb1", "active")
+			s.until("each protocol reaches its own host", func() (bool, string) {
+				var got []string
+				for port := uint16(3000); port <= 3002; port++ {
+					got = append(got, s.nameOverTCP(port)+"/"+s.nameOverUDP(port))
+				}
+				return fmt.Sprint(got) == "[web1/lb1 lb1/web1 web1/web1]", fmt.Sprint(got)
+			})
+		})
+	}
+}
+
+// answerWithName makes a host answer each connection and each datagram at a port with its name.
+func (s *site) answerWithName(host string, port uint16) {
+	s.t.Helper()
+	at := netip.AddrPortFrom(netip.IPv4Unspecified(), port)
+	listener, err := s.hosts[host].Listen("tcp", at)
+	s.must(err)
+	datagrams, err := s.hosts[host].ListenPacket("udp", at)
+	s.must(err)
+	s.t.Cleanup(func() { listener.Close(); datagrams.Close() })
+	go func() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			io.WriteString(conn, host)
+			conn.Close()
+		}
+	}()
+	go func() {
+		buf := make([]byte, 64)
+		for _, from, err := datagrams.ReadFrom(buf); err == nil; _, from, err = datagrams.ReadFrom(buf) {
+			datagrams.WriteTo([]byte(host), from)
+		}
+	}()
+}
+
+// nameOverTCP returns the answer to a connection to a port of the VIP, or an error's text.
+func (s *site) nameOverTCP(port uint16) string {
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
+	defer cancel()
+	conn, err := s.client.Dial(ctx, "tcp", netip.AddrPortFrom(vip, port))
+	if err != nil {
+		return err.Error()
+	}
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(time.Second))
+	name, _ := io.ReadAll(conn)
+	return string(name)
+}
+
+// nameOverUDP returns the answer to a datagram for a port of the VIP, from whichever address it comes.
+func (s *site) nameOverUDP(port uint16) string {
+	conn, err := s.client.ListenPacket("udp", netip.AddrPortFrom(addrOf("client"), 0))
+	s.must(err)
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(time.Second))
+	conn.WriteTo([]byte("?"), net.UDPAddrFromAddrPort(netip.AddrPortFrom(vip, port)))
+	buf := make([]byte, 64)
+	n, _, _ := conn.ReadFrom(buf)
+	return string(buf[:n])
+}
