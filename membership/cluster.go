@@ -65,6 +65,8 @@ type Cluster struct {
 	siteSignal   chan struct{}            // the seeds or the balancers have changed; capacity 1
 	metOtherSite atomic.Bool              // a join was refused, so the snapshot may be that site's
 
+	seedAddrs seedAddrs
+	turnedAway strangers // by Config.Admit
 	strangers strangers
 	streams   *connlimit.Limiter
 
@@ -146,6 +148,7 @@ func Open(cfg Config) (*Cluster, error) {
 		return nil, err
 	}
 	c.seedNames.Store(new(slices.Clone(cfg.Seeds)))
+	c.seedAddrs.configure(seeds)
 	if err := c.start(); err != nil {
 		return nil, err
 	}
@@ -168,10 +171,10 @@ func (c *Cluster) start() error {
 		if err != nil {
 			return err
 		}
-		c.net, err = newSocketTransport(c.cfg.Bind, c.cfg.Advertise, c.streams, c.log)
+		c.net, err = newSocketTransport(c.cfg.Bind, c.cfg.Advertise, c.streams, c.turnsAway, c.log)
 		if errors.Is(err, ErrPortTaken) && c.cfg.AnyPort {
 			c.cfg.Bind = netip.AddrPortFrom(c.cfg.Bind.Addr(), 0)
-			c.net, err = newSocketTransport(c.cfg.Bind, c.cfg.Advertise, c.streams, c.log)
+			c.net, err = newSocketTransport(c.cfg.Bind, c.cfg.Advertise, c.streams, c.turnsAway, c.log)
 		}
 		if err != nil {
 			return err
@@ -594,6 +597,7 @@ func (c *Cluster) SetSeeds(seeds []string) error {
 		return err
 	}
 	c.seedNames.Store(new(slices.Clone(seeds)))
+	c.seedAddrs.configure(parsed)
 	wake(c.siteSignal)
 	for {
 		select {

@@ -58,6 +58,12 @@ type Config struct {
 	// all decrypt. Without keys gossip is not encrypted. See [Cluster.AddKey] for how they are changed while members
 	// run.
 	Keys [][]byte
+	// Admit says which hosts may take part besides the Seeds. It is for a cluster without Keys. Connections and datagrams
+	// of other hosts are dropped, and a balancer also ignores what members say about them. An agent admits the members
+	// that it hears of, and admits everybody unless Admit accepts one of its balancers. Admit is called for each datagram,
+	// from several goroutines, and must not call the Cluster. A Transport has to check sources itself. Default: all hosts may.
+	Admit func(netip.Addr) bool
+
 	// RingFile keeps changed keys for the next run. The next run uses them in place of Keys, unless it is given other
 	// Keys than this one: then the operator has changed them, and those count. The file must be open for reading and
 	// writing, and only its owner should be able to read it. The caller closes it after Close. Default none: the next

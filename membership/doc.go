@@ -87,7 +87,7 @@
 // # Security
 //
 // A host that has the gossip key can announce itself in any role, and declare other members dead. Without a key, every
-// host on the network can. Therefore:
+// host can that Config.Admit lets in. Therefore:
 //   - A member with Config.TrustedKeys changes its keys and accepts user events only if the command is signed. Without
 //     them it obeys every member that claims to be a balancer. [Cluster.Send] and answers are never signed.
 //   - This package does not decide which balancer is active. Package election has its own key.

@@ -71,6 +71,7 @@ func (c *Cluster) joinSeed(ctx context.Context, s seed, connected *atomic.Bool) 
 	if len(addrs) > maxAddrs {
 		addrs = addrs[:maxAddrs]
 	}
+	c.seedAddrs.resolved(s, addrs)
 	errs := []error{}
 	reached := false
 	known := c.joinState(addrs...)
@@ -105,6 +106,9 @@ var errOnlySelf = errors.New("membership: the seed is this node itself")
 func (c *Cluster) joinAddr(ctx context.Context, addr netip.AddrPort, connected *atomic.Bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
+	}
+	if c.cfg.Meta.Role == RoleBalancer && !c.admits(addr.Addr()) { // such as a member of an earlier run
+		return fmt.Errorf("membership: %v: %w", addr, errNotAdmitted)
 	}
 	connected.Store(false)
 	name := c.attempts.begin(connected)

@@ -24,6 +24,7 @@ type socketTransport struct {
 	udp       *net.UDPConn
 	datagrams datagrams // of udp
 	advertise netip.AddrPort
+	turnsAway func(netip.Addr) bool // the senders whose datagrams are dropped
 	log       *slog.Logger
 
 	packets chan *memberlist.Packet
@@ -44,7 +45,7 @@ const (
 )
 
 // newSocketTransport binds TCP and UDP at bind.
-func newSocketTransport(bind netip.AddrPort, advertise netip.Addr, streams *connlimit.Limiter, log *slog.Logger) (*socketTransport, error) {
+func newSocketTransport(bind netip.AddrPort, advertise netip.Addr, streams *connlimit.Limiter, turnsAway func(netip.Addr) bool, log *slog.Logger) (*socketTransport, error) {
 	tcp, udp, err := listenBoth(bind)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -59,7 +60,8 @@ func newSocketTransport(bind netip.AddrPort, advertise netip.Addr, streams *conn
 		return nil, errors.Join(fmt.Errorf("membership: %w", err), tcp.Close(), udp.Close())
 	}
 	t := &socketTransport{
-		tcp: streams.Listener(tcp), udp: udp, datagrams: datagrams, log: log, advertise: netip.AddrPortFrom(advertise, tcp.Addr().(*net.TCPAddr).AddrPort().Port()),
+		tcp: streams.Listener(tcp), udp: udp, datagrams: datagrams, turnsAway: turnsAway, log: log,
+		advertise: netip.AddrPortFrom(advertise, tcp.Addr().(*net.TCPAddr).AddrPort().Port()),
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
@@ -120,7 +122,7 @@ func (t *socketTransport) receive() {
 			t.log.Warn("a datagram of gossip could not be received", "err", err)
 			pause(t.ctx, acceptPause)
 			continue
-		case n == 0:
+		case n == 0, t.turnsAway(from.Addr()):
 			continue
 		}
 		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()}

@@ -40,6 +40,7 @@ const (
 func (c *Cluster) newStreamLimiter() *connlimit.Limiter {
 	return connlimit.New(connlimit.Config{
 		Name: "gossip", Conns: maxStreams, Bytes: maxStreamBytes, Log: c.log,
+		Refuse: func(conn net.Conn) bool { return c.turnsAway(connlimit.Addr(conn.RemoteAddr())) },
 		Known: func(addr netip.Addr) bool {
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -139,8 +140,8 @@ func newLogger(to *slog.Logger, suspected func(wire string), others *strangers, 
 	return log.New(&mlLog{log: to, suspected: suspected, strangers: others, closed: closed}, "", 0)
 }
 
-// strangers are the hosts that have connected with another gossip key, or without one. A member that lacks the key tries
-// several times a second, so each host is worth one line a minute.
+// strangers are hosts that were refused lately. Such a host tries several times a second, so each is worth one line a
+// minute.
 type strangers struct {
 	mu   sync.Mutex
 	seen map[netip.Addr]time.Time
@@ -171,14 +172,17 @@ func (s *strangers) forget(now time.Time) {
 	maps.DeleteFunc(s.seen, func(_ netip.Addr, at time.Time) bool { return now.Sub(at) > strangerFor })
 }
 
+// list returns the hosts, sorted.
+func (s *strangers) list(now time.Time) []netip.Addr {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.forget(now)
+	return slices.SortedFunc(maps.Keys(s.seen), netip.Addr.Compare)
+}
+
 // Strangers returns the hosts that have tried to join within the last minute or so with another gossip key, or without
 // one: at most 16, sorted.
-func (c *Cluster) Strangers() []netip.Addr {
-	c.strangers.mu.Lock()
-	defer c.strangers.mu.Unlock()
-	c.strangers.forget(time.Now())
-	return slices.SortedFunc(maps.Keys(c.strangers.seen), netip.Addr.Compare)
-}
+func (c *Cluster) Strangers() []netip.Addr { return c.strangers.list(time.Now()) }
 
 // Write takes one line.
 func (l *mlLog) Write(p []byte) (int, error) {
@@ -332,6 +336,9 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	if err != nil {
 		d.c.stats.BadMeta++
 		return err
+	}
+	if n.Name != d.c.wire && d.c.refusesMember(addr.Addr(), &announced.meta) {
+		return errNotAdmitted
 	}
 	if r == nil && n.Name != d.c.wire {
 		if err := d.c.table.entry.admit(addr.Addr(), announced.meta.Role, len(d.c.table.incarnations), time.Now()); err != nil {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/agent/syslog"
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/sys/subnets"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -137,8 +138,12 @@ func (cfg *Config) membership() membership.Config {
 	for _, a := range cfg.Apps {
 		meta.Apps = append(meta.Apps, membership.App{Pool: a.Pool, Weight: a.Weight})
 	}
+	var admit func(netip.Addr) bool
+	if len(cfg.Keys) == 0 { // otherwise a host that the balancers turn away could gossip through this agent
+		admit = subnets.Contain
+	}
 	return membership.Config{
-		Name: cfg.Name, Bind: bind, AnyPort: anyPort, Advertise: cfg.Advertise, Seeds: cfg.Join, Keys: cfg.Keys,
+		Name: cfg.Name, Bind: bind, AnyPort: anyPort, Advertise: cfg.Advertise, Seeds: cfg.Join, Keys: cfg.Keys, Admit: admit,
 		Snapshot: cfg.snapshot(), Meta: meta, Log: cfg.gossipLog(),
 		TrustedKeys: func() []ed25519.PublicKey { return cfg.Balancers },
 	}

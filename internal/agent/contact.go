@@ -29,7 +29,7 @@ func reportContact(events <-chan membership.Event, join []string, log *slog.Logg
 		case <-complain:
 			complain = time.After(aloneInterval)
 			log.Error(noBalancer+"; still trying", "for", time.Since(aloneSince).Round(time.Second), "join", join,
-				"remedy", "if balancers run, see that their gossip port is open to this host; if they have moved, put the VIP into 'join', and restart the agent")
+				"remedy", "if balancers run, see that their gossip port is open to this host, and whether their status says that it is turned away; if they have moved, put the VIP into 'join', and restart the agent")
 		case ev, ok := <-events:
 			if !ok {
 				return

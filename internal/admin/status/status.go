@@ -147,6 +147,8 @@ type Gossip struct {
 	Relayed uint64            `json:"relayed"` // answers forwarded to balancers whose own path was broken
 	// Subnets are those of this host when the control process started. They are set only while gossip has no key.
 	Subnets []netip.Prefix `json:"subnets,omitempty"`
+	// TurnedAway are the hosts that have tried to join in the last minute, without a key and from outside this host's subnets.
+	TurnedAway []netip.Addr `json:"turned_away,omitempty"`
 	// Strangers are the hosts that have tried to join in the last minutes with another gossip key, or without one.
 	Strangers []netip.Addr `json:"strangers,omitempty"`
 	// Keys are empty if gossip is not encrypted.

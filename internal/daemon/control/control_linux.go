@@ -27,6 +27,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/control/recorder"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/discovery/consul"
+	"github.com/tandem-lb/tandem/internal/sys/subnets"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -206,10 +207,12 @@ func (p *Process) run(ctx context.Context, o startMessage) error {
 	defer has.close()
 	p.damaged = has.emptied()
 	p.pools.configure(o.m.Pools)
-	if len(o.m.GossipKeys) == 0 {
-		p.subnets = hostSubnets()
-	}
 	cfg := clusterConfig(p.initial)
+	if len(o.m.GossipKeys) == 0 {
+		rules := &keyless{inOwnSubnet: subnets.Contain}
+		p.pools.keyless, p.subnets = rules, subnets.List()
+		cfg.Admit = func(addr netip.Addr) bool { return rules.admits(p.config.Load(), addr) }
+	}
 	cfg.Log, cfg.SnapshotFile, cfg.RingFile, cfg.SigningKey = p.log, has.members, has.keys, p.signingKey
 	p.remote = newCommandServer(ctx, p.initial.Node, func() [][]byte { return p.config.Load().ProvenBy }, p.runRemoteCommand)
 	p.newDispatcher(opened).install(&cfg)

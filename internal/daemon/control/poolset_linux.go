@@ -27,6 +27,7 @@ type poolSet struct {
 	observed  *observed
 	labels    *labels.Set
 	config    func() *ipc.ControlStart
+	keyless   *keyless // nil: gossip has a key; set before the first computation
 
 	mu                 sync.Mutex // protects what follows
 	resolver           *resolver
@@ -91,7 +92,11 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 		lists = reloadLists(lists, coming, s.prepare.ID)
 	}
 	start := s.config()
-	labelled, serving := s.labels.Update(start, seen.members, now)
+	withLabels := seen.members
+	if s.keyless != nil {
+		withLabels = s.keyless.siftLabels(start.Labels, withLabels)
+	}
+	labelled, serving := s.labels.Update(start, withLabels, now)
 	s.current.names = labelNames(labelled)
 	s.current.informed = s.current.informed || seen.seedsTried && (s.labels.Complete() || now.Sub(s.began) > labels.Round)
 	if !s.relabelled && now.Sub(s.began) < inheritTime && awaitsLabelled(views, seen, s.labels.Complete()) {
@@ -122,8 +127,13 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 func (s *poolSet) compute(configured []settings.Members, kept staticLists, seen snapshot, now time.Time) (*ipc.Pools, []refusal) {
 	static, missing := s.resolver.resolve(configured)
 	up := seen.healthy()
-	lists, refused := poolLists(static, kept, s.restarts.bridge(seen.members, s.configured, up, now), up, now)
-	return lists, append(refused, missing...)
+	members := s.restarts.bridge(seen.members, s.configured, up, now)
+	var unproven []refusal
+	if s.keyless != nil {
+		members, unproven = s.keyless.siftApps(configured, members)
+	}
+	lists, refused := poolLists(static, kept, members, up, now)
+	return lists, slices.Concat(unproven, refused, missing)
 }
 
 // inherit adds the apps that the proxies know to the lists, shortly after this process has started.

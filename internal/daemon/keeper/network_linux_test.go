@@ -143,6 +143,8 @@ func (n fakeNetwork) ListenChannel(uint16) (net.Listener, error) {
 	return n.k.listener, nil
 }
 
+func (fakeNetwork) InOwnSubnet(netip.Addr) bool { return true }
+
 func (n fakeNetwork) DialChannel(ctx context.Context, to netip.AddrPort, timeout time.Duration) (net.Conn, error) {
 	b, s, via := n.k.on, n.k.on.site, subnetAt(to.Addr())
 	var conn net.Conn

@@ -133,6 +133,7 @@ var parts = []part{
 	{"internal/sys/container", nil, "a leaf"},
 	{"internal/sys/connlimit", nil, "a leaf"},
 	{"internal/sys/siteid", nil, "a leaf"},
+	{"internal/sys/subnets", nil, "a leaf"},
 	{"internal/sys/keytls", nil, "a leaf"},
 	{"internal/sys/lazyregexp", nil, "a leaf"},
 	{"internal/sys/limits", nil, "a leaf"},
@@ -234,7 +235,7 @@ func TestEachArrowIsNeeded(t *testing.T) {
 }
 
 // forAll are the small leaves that every part but election may import.
-var forAll = []string{"internal/sys/backoff", "internal/sys/certchain", "internal/sys/connlimit", "internal/sys/fair", "internal/sys/limits", "internal/sys/logformat", "internal/sys/logqueue", "internal/sys/plural", "internal/sys/reqlog", "internal/sys/siteid", "internal/sys/statefile"}
+var forAll = []string{"internal/sys/backoff", "internal/sys/certchain", "internal/sys/connlimit", "internal/sys/fair", "internal/sys/limits", "internal/sys/logformat", "internal/sys/logqueue", "internal/sys/plural", "internal/sys/reqlog", "internal/sys/siteid", "internal/sys/statefile", "internal/sys/subnets"}
 
 // allowed tells whether a file of a part may import a package of this module. Any test may import testenv to report
 // what its machine lacks. Tests that need their own network may import the lab, but only from an external test package.

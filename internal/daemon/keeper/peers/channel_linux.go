@@ -87,6 +87,7 @@ type Channel struct {
 	timeouts timeouts
 
 	strangerTLS connlimit.Rate
+	turnedAwayIn atomic.Int64 // the minute in which a refused host was last logged
 
 	mu    sync.Mutex // protects what follows
 	peers map[netip.AddrPort]context.CancelFunc
@@ -112,8 +113,10 @@ func openChannel(n Network, cfg Config, loop Loop, log *slog.Logger) (*Channel, 
 	}
 	c.limiter = connlimit.New(connlimit.Config{
 		Name: "state channel", Conns: channelMax, Known: c.isPeer, Log: log,
-		// Keepers connect to each other's own addresses, so the VIPs need not offer this port to clients.
-		Refuse: func(conn net.Conn) bool { return slices.Contains(cfg.VIPs, connlimit.Addr(conn.LocalAddr())) },
+		Refuse: func(conn net.Conn) bool {
+			// Keepers connect to each other's own addresses, so the VIPs need not offer this port to clients.
+			return slices.Contains(cfg.VIPs, connlimit.Addr(conn.LocalAddr())) || c.turnsAway(connlimit.Addr(conn.RemoteAddr()))
+		},
 	})
 	c.listener = c.limiter.Listener(l)
 	c.keys.Store(&cfg.Keys)

@@ -16,12 +16,16 @@ import (
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/sys/alarm"
 	"github.com/tandem-lb/tandem/internal/sys/rawudp"
+	"github.com/tandem-lb/tandem/internal/sys/subnets"
 )
 
 // Kernel is the [Network] of this host.
 type Kernel struct {
 	Alarm *alarm.Alarm // goes off when an advert arrives; may be nil
 }
+
+// InOwnSubnet implements [Network].
+func (Kernel) InOwnSubnet(addr netip.Addr) bool { return subnets.Contain(addr) }
 
 // ListenChannel implements [Network].
 func (Kernel) ListenChannel(port uint16) (net.Listener, error) {

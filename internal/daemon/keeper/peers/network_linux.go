@@ -15,6 +15,8 @@ type Network interface {
 	// ListenChannel and DialChannel make the connections of state channels.
 	ListenChannel(port uint16) (net.Listener, error)
 	DialChannel(ctx context.Context, to netip.AddrPort, timeout time.Duration) (net.Conn, error)
+	// InOwnSubnet reports whether an address is in a subnet of this host. Any goroutine may call it.
+	InOwnSubnet(addr netip.Addr) bool
 }
 
 // Socket carries adverts, questions and votes, and wakes the keeper's loop when one arrives. No method waits, and any

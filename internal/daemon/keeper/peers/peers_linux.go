@@ -147,6 +147,10 @@ func (p *Peers) take(a news) {
 
 // handleAdvert handles an advert, and says whether it is new.
 func (p *Peers) handleAdvert(h *receivedAdvert) bool {
+	if p.turnsAway(h.from) {
+		p.socket.refuse(errOutsider)
+		return false
+	}
 	if p.foreign(h) {
 		p.socket.refuse(errForeign)
 		return false
