@@ -18,13 +18,17 @@ func TestAnAttachedFilterAppliesOnlyToItsRules(t *testing.T) {
 		{Name: "office", Prefixes: []string{"/office"}, Filters: []string{"0"}},
 		{Name: "signin", Prefixes: []string{"/signin"}, Filters: []string{"1"}},
 		{Name: "lost", Prefixes: []string{"/lost"}, Filters: []string{"2"}},
+		{Name: "api", Hosts: []string{"api"}, Pool: "api"},
 	}
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
 	for path, want := range map[string]int{"/office": 403, "//office": 400, "/signin": 503, "/lost": 503} {
 		l.expectStatus(t, want, "www", path, "")
 	}
-	if h, _ := l.expectStatus(t, 200, "www", "/", "X-User: ann\r\n"); h.Get("X-User") != "ann" {
-		t.Errorf("the filter of another rule has removed a header: %v", h)
+	if h, _ := l.expectStatus(t, 200, "api", "/", "X-User: ann\r\n"); h.Get("X-User") != "ann" {
+		t.Errorf("the filter of a rule for another pool has removed a header: %v", h)
+	}
+	if h, _ := l.expectStatus(t, 200, "www", "/", "X-User: ann\r\n"); h.Get("X-User") != "" {
+		t.Errorf("a client has named itself to the pool of the sign-in: %v", h)
 	}
 }
 

@@ -12,18 +12,26 @@ func newAttachFilter(v *frontendView, rule *ruleAction) filter {
 	if rule == nil || len(rule.Filters) == 0 {
 		return nil
 	}
-	var set uint64
-	for _, name := range rule.Filters {
-		i := slices.IndexFunc(v.cfg.Filters, func(f route.Filter) bool { return f.Name == name })
-		if i < 0 { // its protection is missing
-			return filterFunc(func(x *exchange) step { return x.reject(503, "no_filter") })
-		}
-		set |= 1 << i
+	set, ok := v.attached(rule.Filters)
+	if !ok {
+		return filterFunc(func(x *exchange) step { return x.reject(503, "no_filter") })
 	}
 	return filterFunc(func(x *exchange) step {
 		x.fitting |= set
 		return proceed
 	})
+}
+
+// attached returns the entries with these names. ok is false if one is missing, and with it its protection.
+func (v *frontendView) attached(names []string) (set uint64, ok bool) {
+	for _, name := range names {
+		i := slices.IndexFunc(v.cfg.Filters, func(f route.Filter) bool { return f.Name == name })
+		if i < 0 {
+			return 0, false
+		}
+		set |= 1 << i
+	}
+	return set, true
 }
 
 // newURLRedirect applies route.Rule.URLRedirects. It comes before passwords, so that none is asked for in plain text.

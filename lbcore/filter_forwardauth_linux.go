@@ -5,6 +5,8 @@ import (
 	"math/bits"
 	"net/textproto"
 	"slices"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
 // newForwardAuthFilter asks the sign-in service of each entry that fits, one after the other.
@@ -72,8 +74,11 @@ func (x *exchange) applySignIn(a *forwardAuth, s *subrequest, r signInResult, er
 // signInHeader returns the headers that describe the request to the service.
 func (x *exchange) signInHeader(a *forwardAuth) textproto.MIMEHeader {
 	r, t, h := &x.req, x.view.table, textproto.MIMEHeader{}
+	trusted := x.fromTrustedProxy()
 	for i := range r.NumFields() {
-		if name, value := r.Field(i); !a.withholds(string(name)) && !t.identityHeaders.Contains(name) && !t.signInHeaders.Contains(name) {
+		name, value := r.Field(i)
+		forged := t.identityHeaders.Contains(name) || t.signInHeaders.Contains(name) || !trusted && http1.NamesClientAddress(name)
+		if !forged && !a.withholds(string(name)) {
 			h.Add(string(name), string(value))
 		}
 	}

@@ -23,7 +23,9 @@ var (
 	}
 	// ruleFilters are built for each rule, and once with a nil rule for the requests that match none.
 	ruleFilters = []func(*frontendView, *ruleAction) filter{
+		newRewrittenMatcher,
 		newAttachFilter,
+		newGuardAttachFilter,
 		newSplitFilter,
 		newTablePoolFilter,
 		newResponseMatcher,
@@ -31,10 +33,12 @@ var (
 		newCORSFilter,
 		newTableSourceFilter,
 		newRuleRateFilter,
+		newGuardRateFilter,
 		newBodyLimitFilter,
 		newURLRedirect,
 		newTableAuthFilter,
 		newAuthFilter,
+		newGuardAuthFilter,
 		newUserFilter,
 		newForwardAuthFilter,
 		newSignedInFilter,
@@ -45,6 +49,7 @@ var (
 		newRuleReply,
 		newRewriteFilter,
 		newMaxForwardsFilter,
+		newForgeryFilter,
 		newStickyFilter,
 		newCompressFilter,
 	}
@@ -93,6 +98,7 @@ type filterState struct {
 	cors        corsState
 	tableState
 	identityState
+	guardState
 }
 
 // filterChain is the filters of a frontend, or of one of its rules. It is immutable.

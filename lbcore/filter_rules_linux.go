@@ -31,6 +31,9 @@ func (x *exchange) cleanTarget() {
 func (x *exchange) matchRule() step {
 	rules, r := x.view.rules, x.routeRequest()
 	i, ok := rules.table.Match(&r, &x.w.routing)
+	if ok && rules.table.HasGuards() {
+		i, x.guards = rules.table.Protect(i, &r, &x.w.routing)
+	}
 	switch {
 	case !ok:
 		return x.badRequest("ambiguous_path")

@@ -98,13 +98,15 @@ func newRuleRateFilter(_ *frontendView, rule *ruleAction) filter {
 	if rule == nil || !rule.rate.On() {
 		return nil
 	}
-	return filterFunc(func(x *exchange) step {
-		s := x.limitRate(rule.rate, rule.rateID)
-		if s == respond {
-			(*rule.count)[x.w.slot].limited.Add(1)
-		}
-		return s
-	})
+	return filterFunc(func(x *exchange) step { return x.limitRuleRate(rule) })
+}
+
+func (x *exchange) limitRuleRate(rule *ruleAction) step {
+	s := x.limitRate(rule.rate, rule.rateID)
+	if s == respond {
+		(*rule.count)[x.w.slot].limited.Add(1)
+	}
+	return s
 }
 
 // limitRate counts the request of x.source, and refuses it if it exceeds the rate.

@@ -40,6 +40,7 @@ type frontendView struct {
 	cfg           FrontendConfig
 	limits        http1.Limits
 	forwarded     forwardedHeaders
+	vouched       vouchedHeaders           // by all frontends
 	responseEdits *http1.Fields            // set on every final response
 	pool          *Pool                    // nil: no such pool
 	rules         *ruleset                 // nil: none
@@ -81,8 +82,9 @@ func newFrontend(name string, slots int, room func(*frontend)) *frontend {
 	return f
 }
 
-func (f *frontend) configure(cfg FrontendConfig, pools map[string]*Pool) {
+func (f *frontend) configure(cfg FrontendConfig, pools map[string]*Pool, vouched vouchedHeaders) {
 	v := newView(f.name, cfg, pools)
+	v.vouched = vouched
 	var was *ruleset
 	var oldTable *filterTable
 	if old := f.view.Load(); old != nil {

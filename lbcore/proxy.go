@@ -130,7 +130,7 @@ func (p *Proxy) SetPools(pools []PoolConfig) error {
 	p.pools = next
 	for _, f := range p.frontends {
 		cfg := f.view.Load().cfg
-		f.configure(cfg, p.pools)
+		f.configure(cfg, p.pools, f.view.Load().vouched)
 	}
 	p.notifyChange()
 	return nil
@@ -168,6 +168,7 @@ func (p *Proxy) SetFrontends(frontends []FrontendConfig) error {
 // setFrontends brings a valid set into effect. The caller holds p.mu.
 func (p *Proxy) setFrontends(set []FrontendConfig) error {
 	next := make(map[string]*frontend, len(set))
+	vouched := vouchedHeadersOf(set)
 	var listeners []listenerConfig
 	for _, c := range set {
 		f := p.frontends[c.Name]
@@ -183,7 +184,7 @@ func (p *Proxy) setFrontends(set []FrontendConfig) error {
 	}
 	for _, c := range set {
 		if f := next[c.Name]; f.view.Load() == nil {
-			f.configure(c, p.pools) // before its first connection
+			f.configure(c, p.pools, vouched) // before its first connection
 		}
 	}
 	if p.limits.early != nil {
@@ -199,7 +200,7 @@ func (p *Proxy) setFrontends(set []FrontendConfig) error {
 	}
 	p.engine.useHTTP3s(http3, set, next)
 	for _, c := range set {
-		next[c.Name].configure(c, p.pools)
+		next[c.Name].configure(c, p.pools, vouched)
 	}
 	for name, f := range p.frontends {
 		if next[name] == nil {

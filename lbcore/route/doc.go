@@ -25,8 +25,12 @@
 // 3986, 5.2.4); for those that leave a plain ".", a caller can apply [RemoveSingleDots] first. None of this is done if no
 // rule looks at paths.
 //
-// Paths are compared byte by byte, so upper and lower case are different. A query is compared as it was sent, since
-// only the app knows how to decode it. Hosts are compared in lower case, without port and final dot.
+// For routing, paths are compared byte by byte, so upper and lower case are different. But many apps ignore case and a
+// final slash, so whatever protects a path also covers these spellings, and the requests that a rule rewrites to it: see
+// [Table.Protect] and [Filters.MatchRewritten]. Negated conditions are always exact.
+//
+// A query is compared as it was sent, since only the app knows how to decode it. Hosts are compared in lower case,
+// without port and final dot.
 //
 // The backend gets the path that the client sent. Only a rule that rewrites the path changes it, and then only
 // the part that it replaces; a path made from groups of a regular expression is escaped again. A caller

@@ -262,6 +262,8 @@ func (f *Filter) effects() []string {
 // Filters is a list of filters, ready for use. It is immutable.
 type Filters struct {
 	rules      []rule
+	guards     []*guard // one for each filter; nil unless it protects some paths
+	guarding   bool     // some are not nil
 	protective uint64
 	byPath     uint64
 	attached   uint64
@@ -298,6 +300,9 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 		before, after := names.split(f.Rule)
 		t.rules, t.signInRules = append(t.rules, newRule(&before)), append(t.signInRules, newRule(&after))
 		t.rules[i].refusal = guard
+		if t.guards = append(t.guards, nil); t.rules[i].byPath && f.guards() && !f.Attached {
+			t.guards[i], t.guarding = new(newGuard(t.rules[i], i)), true
+		}
 		if !f.Attached && names.ReadBy(&f.Rule) != "" {
 			t.afterSignIn |= 1 << i
 		}
@@ -319,11 +324,12 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 
 // Match returns the filters that apply to the request: bit i stands for filter i. ok is false if the request must
 // be refused, because some readings of its path fit a filter that protects and others do not. Any other filter
-// applies if one reading fits. Match allocates nothing.
+// applies if one reading fits. A filter that can refuse a client also fits its paths in other letter case, and with or
+// without a final slash. Match allocates nothing.
 func (t *Filters) Match(r *Request, s *Scratch) (set uint64, ok bool) {
 	s.host = plainHost(s.host[:0], r.Host)
 	if t.byPath == 0 || len(r.Path) == 0 || r.Path[0] != '/' {
-		return t.all(r, s.host, nil), true
+		return t.all(r, s, nil), true
 	}
 	var odd ambiguity
 	var dots bool
@@ -331,13 +337,13 @@ func (t *Filters) Match(r *Request, s *Scratch) (set uint64, ok bool) {
 	if dots && s.hasDotSegment(s.literal, odd) {
 		return 0, false
 	}
-	set = t.all(r, s.host, s.literal)
+	set = t.all(r, s, s.literal)
 	for how := ambiguity(1); how <= odd; how++ {
 		if how&^odd != 0 {
 			continue
 		}
 		s.interpreted, s.tmp = interpret(s.interpreted[:0], s.tmp, s.literal, how)
-		other := t.all(r, s.host, s.interpreted)
+		other := t.all(r, s, s.interpreted)
 		if (other^set)&t.protective != 0 {
 			return 0, false
 		}
@@ -346,9 +352,18 @@ func (t *Filters) Match(r *Request, s *Scratch) (set uint64, ok bool) {
 	return set, true
 }
 
-func (t *Filters) all(r *Request, host, path []byte) (set uint64) {
-	for i := range t.rules {
-		if t.attached&(1<<i) == 0 && t.rules[i].mismatch(r, host, path) == matches {
+func (t *Filters) all(r *Request, s *Scratch, path []byte) (set uint64) {
+	if t.guarding {
+		s.folded = foldCase(s.folded[:0], path)
+	}
+	for i, g := range t.guards {
+		var fits bool
+		if g != nil && path != nil {
+			fits = g.fits(r, s.host, path, s.folded)
+		} else {
+			fits = t.attached&(1<<i) == 0 && t.rules[i].mismatch(r, s.host, path) == matches
+		}
+		if fits {
 			set |= 1 << i
 		}
 	}

@@ -144,6 +144,15 @@ func (x *index) first(t *Table, r *Request, host, path []byte) int {
 			}
 		}
 	}
+	x.candidates(host, path, scan)
+	if int(best) == len(t.rules) {
+		return -1
+	}
+	return int(best)
+}
+
+// candidates calls scan with each list of rules that may fit.
+func (x *index) candidates(host, path []byte, scan func([]int32)) {
 	scan(x.hosts[string(host)])
 	if dot := bytes.IndexByte(host, '.'); dot > 0 && len(x.domains) > 0 {
 		scan(x.domains[string(host[dot:])])
@@ -164,8 +173,4 @@ func (x *index) first(t *Table, r *Request, host, path []byte) int {
 		}
 	}
 	scan(x.rest)
-	if int(best) == len(t.rules) {
-		return -1
-	}
-	return int(best)
 }

@@ -151,6 +151,8 @@ type Fields interface {
 type Scratch struct {
 	host, literal    []byte // of the request
 	rewritten        []byte // the literal path that a rule makes
+	sent             []byte // that path as the backend gets it
+	folded           []byte // see foldCase
 	interpreted, tmp []byte
 }
 
@@ -300,7 +302,7 @@ func (c *checker) path(key string, i int, p string) {
 	l, odd, dots := literal(nil, []byte(p))
 	switch {
 	case !strings.HasPrefix(p, "/"):
-		c.add(key, i, fmt.Sprintf("write %q", "/"+p), "%q does not begin with a slash", p)
+		c.add(key, i, slashRemedy(p), "%q does not begin with a slash", p)
 	case len(p) > MaxText:
 		c.add(key, i, "", "it has %d bytes, more than the %d that are allowed", len(p), MaxText)
 	case strings.ContainsAny(p, "?#"):

@@ -19,6 +19,10 @@ type Table struct {
 
 	index *index // nil: there are few rules
 
+	guards     []guard // the rules that protect some paths, in order
+	gaps       []guard // the paths that rules leave to a later protection: see newGap
+	guardIndex *index  // of guards; nil: there are few
+
 	fallback *rule // stands for no rule; nil: all readings of a path must match the same rule. See CompileFor
 }
 
@@ -36,7 +40,8 @@ type rule struct {
 	headers       []header
 	queries       []*regexp.Regexp
 	sources       Networks
-	except        []rule // the negated conditions
+	except        []rule   // the negated conditions
+	samples       []sample // of the paths that it fits; only if it rewrites them
 	byHost        bool
 	byPath        bool
 	byCertificate bool
@@ -84,6 +89,7 @@ func newTable(rules []Rule, raw bool) (*Table, error) {
 		t.sources = t.sources || len(r.Sources)+len(r.NotSources) > 0
 	}
 	t.index = newIndex(t.rules)
+	t.findGuards()
 	return t, nil
 }
 
@@ -143,6 +149,9 @@ func newRuleFor(r *Rule, raw bool) rule {
 	c.refusal = r.refuses()
 	c.sources = NewNetworks(r.Sources)
 	c.byPath = len(c.paths)+len(c.prefixes)+len(c.begins) > 0 || c.regex != nil
+	if r.ReplacePrefix+r.Rewrite != "" {
+		c.samples = c.samplePaths()
+	}
 	for _, e := range r.exceptions() {
 		c.except = append(c.except, newRuleFor(&e, raw))
 	}
@@ -419,12 +428,13 @@ func withoutPort(host []byte) []byte {
 // Explanation says why a request matches its rule.
 type Explanation struct {
 	Winner int    // index of the rule; -1: none
+	Guards []int  // other rules whose protection the request must meet: see [Table.Protect]
 	Why    string // why the request is refused; else empty
 	Path   string // the path as it was compared, decoded; empty if there is none
 	Sends  string // the path that is sent on, or stands in {path}
 
 	Location string // of a redirect
-	Steps    []Step // one for each rule up to the winner
+	Steps    []Step // one for each rule up to the first that fits
 }
 
 // Step is one rule that was looked at.
@@ -436,7 +446,7 @@ type Step struct {
 	Header string // a header whose required value is in Why, which may be a secret; otherwise empty
 }
 
-// Explain describes what Match does, step by step. It is slow.
+// Explain describes what Match and Protect do, step by step. It is slow.
 func (t *Table) Explain(r *Request) Explanation {
 	var s Scratch
 	i, ok := t.Match(r, &s)
@@ -445,6 +455,7 @@ func (t *Table) Explain(r *Request) Explanation {
 		e.Why = t.whyAmbiguous(r, &s)
 		return e
 	}
+	e.Winner, e.Guards = t.Protect(i, r, &s)
 	var path []byte
 	if len(r.Path) > 0 && r.Path[0] == '/' {
 		path = compared(r.Path, t.raw)
@@ -465,7 +476,7 @@ func (t *Table) Explain(r *Request) Explanation {
 		e.Steps = append(e.Steps, step)
 	}
 	e.Sends = string(r.Path)
-	if i >= 0 {
+	if i = e.Winner; i >= 0 {
 		sends, ok := t.AppendPath(nil, i, r, &s)
 		if e.Sends = string(sends); !ok {
 			e.Why = fmt.Sprintf("rule %s would rewrite the path to one with a dot segment", t.rules[i].Name)

@@ -211,7 +211,8 @@ func nameError(c byte) code {
 // addField keeps the field line whose line end is at b[stop].
 func (h *head) addField(b []byte, stop int) code {
 	id, alias := lookup(b[h.line:h.mark])
-	if alias && !h.response {
+	unsent := alias && id == fieldClientAddress && !h.response // no proxy writes it so, and some apps would believe it
+	if alias && !unsent && !h.response {
 		return lookalikeName
 	}
 	if alias {
@@ -233,7 +234,7 @@ func (h *head) addField(b []byte, stop int) code {
 	}
 	h.fields = append(h.fields, field{
 		name: uint16(h.line), nameEnd: uint16(h.mark), value: uint16(start), valueEnd: uint16(end),
-		id: id, plain: start == h.mark+2 && b[h.mark+1] == ' ' && end == stop,
+		id: id, named: unsent, plain: start == h.mark+2 && b[h.mark+1] == ' ' && end == stop,
 	})
 	return ok
 }
@@ -424,6 +425,7 @@ const (
 	fieldForwardedPort
 	fieldForwardedProto
 	fieldForwardedRest // any other X-Forwarded-*
+	fieldClientAddress // any of clientAddressNames
 	fieldAuthorization
 	fieldIDs
 )
@@ -451,6 +453,23 @@ var fieldNames = [fieldIDs]string{
 
 const forwardedPrefix = "x-forwarded-"
 
+// clientAddressNames are the other fields in which proxies and CDNs name the client. Common middleware believes them
+// before X-Forwarded-For.
+var clientAddressNames = []string{
+	"x-real-ip", "true-client-ip", "x-true-client-ip", "x-client-ip", "client-ip", "x-cluster-client-ip",
+	"x-forwarded", "forwarded-for", "x-original-forwarded-for", "x-originating-ip", "x-remote-ip", "x-remote-addr",
+	"proxy-client-ip", "wl-proxy-client-ip", "x-proxyuser-ip", "x-envoy-external-address",
+	"cf-connecting-ip", "cf-connecting-ipv6", "cf-pseudo-ipv4", "cloudfront-viewer-address", "fastly-client-ip", "fly-client-ip",
+	"do-connecting-ip", "x-appengine-user-ip", "x-appengine-remote-addr", "x-azure-clientip", "x-azure-socketip",
+}
+
+// NamesClientAddress reports whether a field is one of those, such as X-Real-IP. [AppendRequest] sends them on only for a
+// trusted proxy.
+func NamesClientAddress(name []byte) bool {
+	id, _ := lookup(name)
+	return id == fieldClientAddress
+}
+
 // A fieldSet is a set of fieldIDs.
 type fieldSet uint32
 
@@ -468,7 +487,7 @@ const (
 
 	// forwarded are fields that an untrusted client must not send about itself.
 	forwarded fieldSet = 1<<fieldForwarded | 1<<fieldForwardedFor | 1<<fieldForwardedPort | 1<<fieldForwardedProto |
-		1<<fieldForwardedRest
+		1<<fieldForwardedRest | 1<<fieldClientAddress
 
 	// singletons may occur in one line only. In requests, the same holds for requestSingletons.
 	singletons        fieldSet = 1<<fieldContentLength | 1<<fieldTransferEncoding
@@ -479,12 +498,25 @@ const (
 	unremovable = forwarded | 1<<fieldHost | 1<<fieldContentLength | 1<<fieldTransferEncoding
 )
 
-// namesByLength has the known names by their length, so that most fields need only one or two comparisons.
-var namesByLength = func() (t [18][]fieldID) {
+type knownName struct {
+	lower string
+	id    fieldID
+}
+
+// knownNames has the known names by their length and the low five bits of their first letter, which are the same in
+// both cases. So most fields need no comparison at all.
+var knownNames = func() (t [26][32][]knownName) {
+	add := func(name string, id fieldID) {
+		list := &t[len(name)][name[0]%32]
+		*list = append(*list, knownName{name, id})
+	}
 	for id, name := range fieldNames {
 		if name != "" {
-			t[len(name)] = append(t[len(name)], fieldID(id))
+			add(name, fieldID(id))
 		}
+	}
+	for _, name := range clientAddressNames {
+		add(name, fieldClientAddress)
 	}
 	return t
 }()
@@ -492,10 +524,10 @@ var namesByLength = func() (t [18][]fieldID) {
 // lookup finds a field's ID. alias says that the name has "_" in place of "-": a backend that sees fields as
 // CGI variables would take it for the real one.
 func lookup(name []byte) (id fieldID, alias bool) {
-	if len(name) < len(namesByLength) {
-		for _, known := range namesByLength[len(name)] {
-			if fold[name[0]] == fieldNames[known][0] && isLookalike(name, fieldNames[known]) {
-				id = known
+	if 0 < len(name) && len(name) < len(knownNames) {
+		for _, known := range knownNames[len(name)][name[0]%32] {
+			if isLookalike(name, known.lower) {
+				id = known.id
 				break
 			}
 		}

@@ -16,11 +16,16 @@ type Filter struct {
 }
 
 // applyFilters lists the filters that fit in a. It reports whether one of them ends the request. rule is the one that
-// routes the request, or nil, and pool is the frontend's.
+// routes the request, or nil, and pool is the frontend's. The filters in afterRewrite also see the path that the rule sends.
 func (q *request) applyFilters(
-	a *Result, table *route.Filters, filters []route.Filter, rule *route.Rule, pool string,
+	a *Result, table *route.Filters, filters []route.Filter, rule *route.Rule, pool string, afterRewrite uint64, sends string,
 ) (refused bool, err error) {
 	set, ok := table.Match(&q.r, new(route.Scratch))
+	if ok && afterRewrite != 0 {
+		var more uint64
+		more, ok = table.MatchRewritten(afterRewrite, &q.r, []byte(sends), new(route.Scratch))
+		set |= more
+	}
 	if !ok {
 		a.Outcome, a.Status, a.Why = "refused", 400, "the path has a dot segment, or can be read in ways that meet different filters"
 		return true, nil
@@ -52,6 +57,24 @@ func (q *request) applyFilters(
 		}
 	}
 	return refused, nil
+}
+
+// guardWarnings names the rules that protect the request although it does not fit them as it was sent.
+func guardWarnings(table *route.Table, e route.Explanation) (all []string) {
+	const why = "since it protects this path in another spelling or after the rewrite"
+	fits := func(s route.Step) bool { return s.Fits && s.Rule == table.Rule(e.Winner).Name }
+	if e.Why == "" && e.Winner >= 0 && !slices.ContainsFunc(e.Steps, fits) {
+		all = append(all, fmt.Sprintf("rule %s refuses the request, %s", table.Rule(e.Winner).Name, why))
+	}
+	for _, k := range e.Guards {
+		r := table.Rule(k)
+		effects := (&route.Filter{Rule: route.Rule{Auth: r.Auth, Rate: r.Rate}}).Effects()
+		for _, name := range r.Filters {
+			effects = append(effects, "applies filter "+name)
+		}
+		all = append(all, fmt.Sprintf("rule %s also %s, %s", r.Name, strings.Join(effects, " and "), why))
+	}
+	return all
 }
 
 var (

@@ -214,7 +214,7 @@ type Result struct {
 
 	Filters  []Filter      `json:"filters,omitempty"`  // those that apply, in order
 	Split    []route.Share `json:"split,omitempty"`    // the pools that share such requests; Pool is the one with the greatest weight
-	Warnings []string      `json:"warnings,omitempty"` // protection of later rules that the request does not meet
+	Warnings []string      `json:"warnings,omitempty"` // such as the protection of other rules, which the request meets or misses
 }
 
 type Step struct {
@@ -283,7 +283,7 @@ func (q *request) explain(f settings.Routes) (*Result, error) {
 	if e.Winner >= 0 {
 		winner = table.Rule(e.Winner)
 	}
-	if refused, err := q.applyFilters(a, filters, f.Filters, winner, f.Pool); refused || err != nil {
+	if refused, err := q.applyFilters(a, filters, f.Filters, winner, f.Pool, filters.AfterRewrite(table, e.Winner), e.Sends); refused || err != nil {
 		return a, err
 	}
 	a.Path = cmp.Or(e.Path, a.Path)
@@ -294,6 +294,11 @@ func (q *request) explain(f settings.Routes) (*Result, error) {
 	if winner != nil {
 		rule = *winner
 		a.Rule = rule.Name
+	}
+	a.Warnings = append(a.Warnings, guardWarnings(table, e)...)
+	attached := slices.Clone(rule.Filters)
+	for _, k := range e.Guards {
+		attached = append(attached, table.Rule(k).Filters...)
 	}
 	for _, h := range table.HiddenFor(&q.r, e.Winner) {
 		a.Warnings = append(a.Warnings, fmt.Sprintf("rule %s hides the %s of rule %s, which fits too; a [[frontend.filter]] would apply", rule.Name, h.What, table.Rule(h.Rule).Name))
@@ -306,7 +311,7 @@ func (q *request) explain(f settings.Routes) (*Result, error) {
 	}
 	denied := ""
 	for _, filter := range f.Filters {
-		if slices.Contains(rule.Filters, filter.Name) {
+		if slices.Contains(attached, filter.Name) {
 			a.Filters, denied = append(a.Filters, Filter{filter.Name, filter.Effects()}), cmp.Or(denied, q.deniedBy(&filter))
 		}
 	}

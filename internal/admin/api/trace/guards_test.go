@@ -1,0 +1,43 @@
+package trace_test
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/admin/api/trace"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+func TestProtectionOfOtherSpellingsIsExplained(t *testing.T) {
+	routes := []settings.Routes{{
+		Frontend: "f", Listen: ":80", Pool: "web",
+		Rules: []route.Rule{
+			{Name: "v2", Prefixes: []string{"/v2"}, ReplacePrefix: "/"},
+			{Name: "admin", Prefixes: []string{"/admin"}, Auth: "staff"},
+			{Name: "git", Prefixes: []string{"/.git"}, Status: 404},
+		},
+		Filters: []route.Filter{{
+			Rule: route.Rule{Name: "office", Prefixes: []string{"/office"}}, Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
+		}},
+	}}
+	for path, want := range map[string]string{
+		"/Office":    "refused 403",
+		"/v2/office": "refused 403",
+		"/Admin":     "pool 0 /Admin [rule admin also demands a password of staff,",
+		"/v2/admin":  "pool 0 /admin [rule admin also demands a password of staff,",
+		"/v2/.GIT":   "answer 404  [rule git refuses the request,",
+		"/.git":      "answer 404  []",
+		"/v2/shop":   "pool 0 /shop []",
+	} {
+		a, err := trace.Explain(routes, trace.Query{URL: "http://www" + path, From: "192.0.2.1"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprintf("%s %d %s %v", a.Outcome, a.Status, a.Sends, a.Warnings); !strings.HasPrefix(got, want) {
+			t.Errorf("%s: %s, want %s", path, got, want)
+		}
+	}
+}
