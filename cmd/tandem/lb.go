@@ -167,6 +167,9 @@ that 'tandem init' wrote on this host.`,
 				return err
 			}
 			cfg, err := loadAsBalancer(args[0])
+			if err == nil {
+				err = cfg.Slips() // a balancer would start with them, since this version is stored
+			}
 			if err != nil {
 				return err
 			}

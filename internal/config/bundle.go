@@ -40,7 +40,7 @@ func (b *Bundle) Sum() string {
 }
 
 // Parse checks the configuration of a bundle as [Load] would after the bundle was put at path. A bundle with a file that
-// its configuration does not name is refused.
+// its configuration does not name is refused. One with [Config.Slips] is not, since it may be a stored version.
 func (b *Bundle) Parse(path string) (*Config, error) {
 	cfg, named, err := parseBundle(path, b.Text, b.read)
 	if err == nil && len(named.Files) != len(b.Files) {
@@ -63,11 +63,11 @@ func (b *Bundle) read(name string) ([]byte, error) {
 // Bundle returns the files that the configuration was read from, or nil unless it says apply = true.
 func (c *Config) Bundle() *Bundle { return c.bundle }
 
-// parseBundle is [Parse], and also returns the files that it uses.
+// parseBundle is parseWithSlips, and also returns the files that it uses.
 func parseBundle(path string, text []byte, read func(string) ([]byte, error)) (*Config, *Bundle, error) {
 	b := &Bundle{Text: text, Files: map[string]File{}}
 	uses := map[string]int{}
-	cfg, err := Parse(path, text, func(name string) ([]byte, error) {
+	cfg, err := parseWithSlips(path, text, func(name string) ([]byte, error) {
 		uses[name]++
 		data, err := read(name)
 		if err == nil || errors.Is(err, errTooOpen) {
@@ -149,6 +149,9 @@ func Collect(file, home string) (b *Bundle, notes []string, err error) {
 		}
 		return data, err
 	})
+	if err == nil {
+		err = cfg.refuseNewSlips(home, text)
+	}
 	if err != nil {
 		return nil, nil, err
 	}
@@ -174,6 +177,9 @@ func load(path string) (*Config, error) {
 		files = append(files, Resolve(path, name))
 		return readKeyFile(find(name))
 	})
+	if err == nil {
+		err = cfg.refuseNewSlips(path, text)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -36,9 +36,6 @@ func (c *frontendChecker) filters() (all []route.Filter) {
 		if max(len(f.SetRequest)+len(f.AddRequest)+len(f.RemoveRequest), len(f.SetResponse)+len(f.AddResponse)+len(f.RemoveResponse)) > maxHeaders {
 			c.add(raw.Key, fmt.Sprintf("filter %s changes more than %d headers of a message", f.Name, maxHeaders), "make two filters of it")
 		}
-		if allow := raw.listOf(&raw.Allow); allow.Set && !allow.Bad && len(allow.V)+len(raw.AllowFiles.V) == 0 {
-			c.warn(allow.At, "an empty allow lets every client in", `to refuse all, write deny = ["0.0.0.0/0", "::/0"]`)
-		}
 		all = append(all, f)
 	}
 	switch {

@@ -542,7 +542,6 @@ func matchesAll(r *route.Rule) bool {
 
 // entry completes the part that rules and filters share. plain is the rule within raw's table.
 func (r *report) entry(raw *rawEntry, plain *route.Rule) route.Rule {
-	r.warnAsterisks(slices.Concat(raw.listOf(&plain.Paths).V, raw.listOf(&plain.Prefixes).V))
 	rule := *plain
 	rule.Rate, rule.Auth = r.rate(raw.SourceRate), raw.UserList.V
 	return rule
@@ -578,16 +577,6 @@ func positionOf(raw any, header position, p route.Problem) position {
 		}
 	}
 	return header
-}
-
-// warnAsterisks warns about paths that no request has.
-func (r *report) warnAsterisks(paths []text) {
-	for _, t := range paths {
-		if strings.HasSuffix(t.V, "*") {
-			r.warn(t.At, fmt.Sprintf("%q matches only paths with a literal asterisk", t.V),
-				fmt.Sprintf("path_prefix = [%q] matches all paths with that prefix; use path_regex for other patterns", cmp.Or(strings.TrimRight(t.V, "/*"), "/")))
-		}
-	}
 }
 
 // headerLines splits "Name: value" lines. Invalid lines fail their check later.

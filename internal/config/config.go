@@ -56,6 +56,7 @@ type Config struct {
 	lists      []content // of the keys that name files of networks
 	damagedCAs []string  // the digests of those ClientCAs whose files have an unreadable part
 	expiries   []Expiry
+	slips      Errors // see [Config.Slips]
 
 	passedOver []string // see files.passedOver
 	waiting    []string // see [Config.WaitingRenewals]
@@ -225,6 +226,18 @@ func readConfigRemedy(err error) string {
 // Parse checks a configuration in memory. name is used in errors and in [Config.Path]; readFile reads the key files.
 // The error is of type [Errors].
 func Parse(name string, data []byte, readFile func(string) ([]byte, error)) (*Config, error) {
+	cfg, err := parseWithSlips(name, data, readFile)
+	if err == nil {
+		err = cfg.Slips()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return cfg, nil
+}
+
+// parseWithSlips is [Parse], but makes warnings of the slips if there are no other errors.
+func parseWithSlips(name string, data []byte, readFile func(string) ([]byte, error)) (*Config, error) {
 	root, src, errs := readTree(name, data)
 	c := &checker{files: files{report: report{errs: errs}, read: readFile}}
 	if root == nil {
@@ -235,6 +248,8 @@ func Parse(name string, data []byte, readFile func(string) ([]byte, error)) (*Co
 	if err := c.sorted(); err != nil {
 		return nil, err
 	}
+	cfg.slips = inFileOrder(c.slips)
+	cfg.Warnings = append(cfg.Warnings, cfg.slips...)
 	return cfg, nil
 }
 
@@ -243,6 +258,7 @@ func (c *checker) config(path string, root *node) *Config {
 	var raw rawConfig
 	c.fill(&raw, root, "")
 	c.check(path, &raw)
+	c.findSlips(&raw)
 	c.cfg.settings = settingsOf(&raw)
 	return c.cfg
 }

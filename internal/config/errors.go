@@ -1,7 +1,6 @@
 package config
 
 import (
-	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -90,6 +89,7 @@ func (es Errors) Error() string {
 type report struct {
 	errs     Errors
 	warnings Errors // worth knowing, but not errors
+	slips    Errors // errors, except in a stored version: see check_slips.go
 	partial  bool   // a table could not be read, so missing settings may have been in it
 }
 
@@ -110,13 +110,12 @@ func (r *report) noEffect(why, remedy string, values ...value) {
 	}
 }
 
-// sorted returns the errors in the order of the file, or nil.
+// sorted returns the errors in the order of the file, together with the slips. Without errors it returns nil.
 func (r *report) sorted() error {
 	if len(r.errs) == 0 {
 		return nil
 	}
-	slices.SortStableFunc(r.errs, func(a, b *Error) int { return cmp.Or(cmp.Compare(a.Line, b.Line), cmp.Compare(a.Col, b.Col)) })
-	return r.errs
+	return inFileOrder(slices.Concat(r.errs, r.slips))
 }
 
 // editDistance counts the insertions, deletions, replacements and swaps of

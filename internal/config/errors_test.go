@@ -13,10 +13,7 @@ func TestWhatIsProbablyAMistakeIsAWarning(t *testing.T) {
 	defer delete(testKeys, "gossip with a public line")
 	rule := "[[frontend]]\nlisten = \":80\"\n[[frontend.rule]]\npool = \"web\"\n%s\n[pool.web]\n"
 	for text, want := range map[string]string{
-		fmt.Sprintf(rule, `path_prefix = ["/api/*"]`):                                                              `path_prefix = ["/api"] matches all paths with that prefix`,
-		fmt.Sprintf(rule, `path_prefix = ["/*"]`):                                                                  `path_prefix = ["/"] matches all`,
-		fmt.Sprintf(rule, `path_regex = "\b(a|b)"`):                                                                "single quotes",
-		fmt.Sprintf(rule, `header_regex = ["User-Agent: bot\b"]`):                                                  "single quotes",
+		fmt.Sprintf(rule, `rewrite_regex = "\b(a|b)"`+"\nrewrite = '/$1'"):                                         "single quotes",
 		"[[frontend]]\nlisten = \":443\"\npool = \"web\"\n[pool.web]\n":                                            "[frontend.tls]",
 		small + "[node.lb1]\ninterface = \"eth0:1\"\n":                                                             `taken as the interface eth0`,
 		small + "[track.a]\ncommand = [\"/bin/test -e /run/a\"]\n":                                                 `["/bin/test", "-e", "/run/a"]`,

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tandem-lb/tandem/internal/test/pinned"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -262,12 +263,12 @@ func TestAValidatorWithTheSchemaJudgesAsTandemDoes(t *testing.T) {
 	if exec.Command(python, "-c", "import jsonschema, tomllib").Run() != nil {
 		testenv.Missing(t, "a validator: apt-get install python3-jsonschema")
 	}
-	released, err := os.ReadFile("testdata/released/reference.toml")
+	released, err := os.ReadFile(filepath.Join("testdata", pinned.Last, "reference.toml"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	const small = "[[vip]]\naddress = '192.168.42.42'\n[[frontend]]\nlisten = ':80'\npool = 'web'\n[pool.web]\n"
-	good := []string{Reference, string(released), small, small + "check = { http = '/', interval = '1m1.5s' }", small + "retries = 10"}
+	good := []string{Reference, string(withoutEmptyAllow(released)), small, small + "check = { http = '/', interval = '1m1.5s' }", small + "retries = 10"}
 	bad := []string{
 		small + "retrys = 1", small + "retries = 11", small + "retries = '1'", small + "policy = 'fastest'", small + "server_timeout = '30'",
 		small + "backends = '10.0.0.1:80'", small + "one_backup = 'yes'", small + "check = { htp = '/' }", small + "hash_on = ''",

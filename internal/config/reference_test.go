@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -199,10 +200,17 @@ func TestADocumentedDefaultIsTheDefault(t *testing.T) {
 	})
 }
 
+// leavesEmptyList reports whether the reference has only an empty list for that purpose without this key, which is an error.
+func leavesEmptyList(header, key string) bool {
+	return slices.Contains([]string{"allow", "connect_from", "source"}, key) && strings.HasPrefix(header, "[[frontend") ||
+		key == "path_prefix" && header == "[[frontend.rule]]"
+}
+
 func TestAnOptionalKeyMayBeLeftOut(t *testing.T) {
 	eachReference(t, func(t *testing.T, r reference) {
 		for _, doc := range r.documentedKeys() {
 			if strings.Contains(doc.comment, "Required.") || neededByOthers[doc.name] || doc.header == "[process.NAME.ready]" ||
+				leavesEmptyList(doc.header, doc.name) ||
 				doc.name == "dns" && doc.header != "[acme]" ||
 				doc.name == "cert_file" || doc.name == "key_file" || doc.header == "[syslog]" && doc.name == "to" { // other keys next to it need it
 				continue

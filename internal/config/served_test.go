@@ -8,7 +8,11 @@ func TestTheProxyChecksThePasswordOfTheStatistics(t *testing.T) {
 		pool, users string
 		checked     bool
 	}{{"@stats", ann, true}, {"@stats", "", false}, {"@metrics", ann, false}, {"@stats", ann + "," + ann, false}} {
-		cfg, err := Parse("t.toml", []byte("[[frontend]]\nlisten = \":80\"\npool = \""+c.pool+"\"\n[stats]\nusers = ["+c.users+"]\n"), readTestKey)
+		text := "[[frontend]]\nlisten = \":80\"\npool = \"" + c.pool + "\"\n"
+		if c.users != "" {
+			text += "[stats]\nusers = [" + c.users + "]\n"
+		}
+		cfg, err := Parse("t.toml", []byte(text), readTestKey)
 		if err != nil {
 			t.Fatal(err)
 		}

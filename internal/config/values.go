@@ -156,7 +156,7 @@ func (r *report) networks(l list) []netip.Prefix {
 		case prefix.Addr().Is4In6():
 			r.add(t.At, fmt.Sprintf("%q is an IPv4 network written as IPv6", t.V), `write it as IPv4, as in "10.0.0.0/8"`)
 		case prefix != prefix.Masked():
-			r.add(t.At, fmt.Sprintf("%s is a host in its network, not the network", t.V), fmt.Sprintf("write %q", prefix.Masked()))
+			r.add(t.At, fmt.Sprintf("%s is a host in its network, not the network", t.V), networkRemedy(prefix))
 		default:
 			all = append(all, prefix)
 		}
@@ -164,7 +164,17 @@ func (r *report) networks(l list) []netip.Prefix {
 	return all
 }
 
+// networkRemedy offers both readings of a host with a prefix, since the wider one may admit far more than was meant.
+func networkRemedy(p netip.Prefix) string {
+	return fmt.Sprintf("write %q for the whole network, or %q for this one host", p.Masked(), netip.PrefixFrom(p.Addr(), p.Addr().BitLen()))
+}
+
 func allowRemedy(s string) string {
+	if trimmed := strings.TrimSpace(s); strings.ContainsAny(trimmed, ", ") && strings.Count(trimmed, "/") > 1 {
+		return "write a list: " + suggestList(trimmed, !strings.Contains(trimmed, ","))
+	} else if _, err := netip.ParsePrefix(trimmed); err == nil {
+		return fmt.Sprintf("write %q, without the white space", trimmed)
+	}
 	if a, err := netip.ParseAddr(s); err == nil {
 		return fmt.Sprintf("write %q for this one host", netip.PrefixFrom(a, a.BitLen()))
 	}

@@ -8,6 +8,7 @@ package password
 import (
 	"crypto/md5"
 	"crypto/subtle"
+	"fmt"
 	"strconv"
 	"strings"
 
@@ -15,6 +16,8 @@ import (
 	"github.com/go-crypt/crypt/algorithm/shacrypt"
 	"github.com/go-crypt/x/yescrypt"
 	"golang.org/x/crypto/bcrypt"
+
+	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 )
 
 // Bounds for the cost of one comparison: some seconds.
@@ -23,6 +26,9 @@ const (
 	maxSHA    = 5_000_000 // rounds
 	maxLength = 512       // bytes of a password, as in crypt(3)
 )
+
+// knownMethod matches the beginning of the hashes that this package knows.
+var knownMethod = lazyregexp.New(`^\$(2[aby]|[156y]|apr1)\$`)
 
 // Problem says why a text is not a hash that passwords can be compared with. It returns "" if it is one.
 // It computes no hash.
@@ -34,10 +40,31 @@ func Problem(hash string) string {
 	rounds, _, _ = strings.Cut(rounds, "$")
 	n, _ := strconv.Atoi(rounds)
 	switch {
+	case !known && knownMethod().MatchString(hash):
+		return "the hash is cut off or damaged"
 	case !known:
 		return "it is not a hash made by bcrypt ($2y$), SHA-512 ($6$), SHA-256 ($5$), yescrypt ($y$) or MD5 ($apr1$, $1$)"
 	case cost > maxBcrypt || n > maxSHA:
 		return "each login would take seconds: make the hash with fewer rounds"
+	}
+	return ""
+}
+
+// Damage says why no password can fit a hash that has no [Problem], as when it was cut off while it was copied. It returns
+// "" if the hash is whole.
+func Damage(hash string) string {
+	method, _, _ := strings.Cut(strings.TrimPrefix(hash, "$"), "$")
+	want := map[string]int{"1": 22, "apr1": 22, "5": 43, "6": 86, "y": 43}[method]
+	if want == 0 {
+		want = 53 // bcrypt, whose last part includes the salt
+	}
+	switch sum := hash[strings.LastIndexByte(hash, '$')+1:]; {
+	case len(sum) < want:
+		return fmt.Sprintf("it is cut off, since its last part has %d characters instead of %d", len(sum), want)
+	case len(sum) > want:
+		return fmt.Sprintf("its last part has %d characters instead of %d", len(sum), want)
+	case strings.Trim(sum, cryptDigits) != "":
+		return "it contains a character that no hash has"
 	}
 	return ""
 }

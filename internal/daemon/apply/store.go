@@ -28,7 +28,7 @@ type storedLedger struct {
 }
 
 func (s store) ledgerFile() string  { return filepath.Join(config.AppliedDir(s.path), "ledger.json") }
-func (s store) versionsDir() string { return filepath.Join(config.AppliedDir(s.path), "versions") }
+func (s store) versionsDir() string { return config.VersionsDir(s.path) }
 
 func (s store) read() (rollout.Ledger, error) {
 	var l storedLedger
