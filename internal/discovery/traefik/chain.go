@@ -14,11 +14,12 @@ import (
 
 // chain is the effect of all middlewares of a router, on one frontend.
 type chain struct {
-	guard     route.Rule // passwords, filters, limits and redirects
-	preflight route.Rule // those of them that come before cors
-	cors      *cors
-	filters   []route.Filter
-	auth      *settings.Auth
+	guard       route.Rule // passwords, filters, limits and redirects
+	preflight   route.Rule // those of them that come before cors
+	cors        *cors
+	filters     []route.Filter
+	auth        *settings.Auth
+	userHeaders []string // tell the app who has given the password
 
 	request, response [][2]string
 	strip             []string
@@ -35,12 +36,15 @@ func (c *chain) append(name string, m *middleware, f *settings.Routes, signInPoo
 		}
 		c.auth, g.Auth = m.auth, m.auth.Name
 	}
+	if m.userHeader != "" {
+		c.userHeaders = append(c.userHeaders, m.userHeader)
+	}
 	if m.allow != nil || m.signIn != nil {
 		filter := route.Filter{Rule: route.Rule{Name: name + provider}, Attached: true, Allow: m.allow}
 		if m.signIn != nil {
 			filter.ForwardAuth = &route.ForwardAuth{Pool: signInPool, Host: m.signIn.authority, Path: m.signIn.path, Headers: m.signIn.headers, Timeout: signInTimeout}
 		}
-		if problems := filter.Problems(); len(problems) > 0 {
+		if problems := append(filter.Problems(), filter.Slips(nil)...); len(problems) > 0 {
 			return errors.New(problems[0].Msg)
 		}
 		if m.signIn != nil && len(m.signIn.headers) > maxHeaders {
@@ -78,6 +82,9 @@ func (c *chain) append(name string, m *middleware, f *settings.Routes, signInPoo
 	}
 	return nil
 }
+
+// protects reports whether the chain can refuse a client.
+func (c *chain) protects() bool { return c.auth != nil || len(c.filters) > 0 || c.guard.Rate != nil }
 
 // rules returns the rules for one alternative of a router, in order.
 func (c *chain) rules(m match, pool string) (all []route.Rule) {

@@ -22,13 +22,14 @@ type middleware struct {
 	problem string // why it cannot be honoured
 	chain   []string
 
-	auth     *settings.Auth
-	allow    []netip.Prefix
-	signIn   *signIn
-	rate     *route.Rate
-	maxBody  int64
-	redirect *route.URLRedirect
-	toHTTPS  bool // redirect leads from HTTP to HTTPS
+	auth       *settings.Auth
+	userHeader string // tells the app who has given the password
+	allow      []netip.Prefix
+	signIn     *signIn
+	rate       *route.Rate
+	maxBody    int64
+	redirect   *route.URLRedirect
+	toHTTPS    bool // redirect leads from HTTP to HTTPS
 
 	strip          []string // the first one that fits is taken off the path
 	add            string   // is put before the path
@@ -106,6 +107,9 @@ func readBasicAuth(_ *Definition, o *options, m *middleware) error {
 		if password.Problem(hash) != "" || name == "" {
 			return fmt.Errorf("user %d has no hash that Tandem knows; make one with htpasswd -nB, and write each $ as $$ in a compose file", i+1)
 		}
+		if damage := password.Damage(hash); damage != "" {
+			return fmt.Errorf("no password fits the hash of user %d: %s; copy it again, and write each $ as $$ in a compose file", i+1, damage)
+		}
 		m.auth.Users = slices.DeleteFunc(m.auth.Users, func(u settings.User) bool { return u.Name == name })
 		m.auth.Users = append(m.auth.Users, settings.User{Name: name, Hash: hash})
 	}
@@ -117,7 +121,7 @@ func readBasicAuth(_ *Definition, o *options, m *middleware) error {
 	case header != "" && len(m.auth.Users) > 1:
 		return errors.New("headerField works only with a single user")
 	case header != "":
-		m.request = append(m.request, [2]string{header, m.auth.Users[0].Name})
+		m.request, m.userHeader = append(m.request, [2]string{header, m.auth.Users[0].Name}), header
 	}
 	if remove {
 		m.request = append(m.request, [2]string{"Authorization", ""})

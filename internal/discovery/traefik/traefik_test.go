@@ -93,10 +93,14 @@ func outcome(t testing.TB, r Result, request string) string {
 	if rule.Auth != "" {
 		out = append(out, "auth")
 	}
+	attached := slices.Clone(rule.Filters)
+	for _, k := range e.Guards {
+		attached = append(attached, table.Rule(k).Filters...)
+	}
 	for _, filter := range f.Filters {
-		if a := filter.ForwardAuth; slices.Contains(rule.Filters, filter.Name) && a != nil {
+		if a := filter.ForwardAuth; slices.Contains(attached, filter.Name) && a != nil {
 			out = append(out, fmt.Sprint("ask:", a.Pool, a.Path, a.Headers))
-		} else if slices.Contains(rule.Filters, filter.Name) {
+		} else if slices.Contains(attached, filter.Name) {
 			out = append(out, fmt.Sprint(filter.Allow))
 		}
 	}
@@ -141,7 +145,7 @@ var cases = []struct {
 		m.pw.basicauth.removeheader=true
 		m.pw.basicauth.headerfield=X-User
 		m.pw.basicauth.users=` + ann},
-		map[string]string{"http://a.x/": "a /", "http://a.x/adminx": "a /adminx auth [10.0.0.0/8 ::1/128] X-User:ann -Authorization", "http://a.x//admin": "400"},
+		map[string]string{"http://a.x/": "a / -X-User", "http://a.x/adminx": "a /adminx auth [10.0.0.0/8 ::1/128] X-User:ann -Authorization", "http://a.x//admin": "400"},
 		"",
 	},
 	{
@@ -271,6 +275,31 @@ var cases = []struct {
 		[]string{"r.r.rule=Host('a.x')\nr.r.service=s\ns.s.loadbalancer.server.port=1", "r.r.rule=Host('a.x')\nr.r.service=s\nr.r.middlewares=pw\nm.pw.basicauth.users=" + ann, "r.c.rule=Method('GET')\nr.c.priority=1"},
 		map[string]string{"http://a.x/": "404", "http://c.x/": "c /"},
 		"defines it in another way",
+	},
+	{
+		"a slip in a protected path closes the container",
+		[]string{"r.a.rule=Host('a.x')\nr.admin.rule=Host('a.x') && PathPrefix('/admin/*')\nr.admin.middlewares=pw\nm.pw.basicauth.users=" + ann},
+		map[string]string{"http://a.x/admin/users": "404"},
+		"is no wildcard",
+	},
+	{"an unprotected path may have a comma", []string{"r.a.rule=Path('/a,b')"}, map[string]string{"http://a.x/a,b": "a /a,b"}, ""},
+	{
+		"a cut hash closes the container",
+		[]string{"r.a.rule=Host('a.x')\nr.a.middlewares=pw\nm.pw.basicauth.users=ann:$6$k7Rw2pXe$gNoYBNoktxBcAVje"},
+		map[string]string{"http://a.x/": "404"},
+		"it is cut off",
+	},
+	{
+		"an allow list covers other letter case and the stripped path",
+		[]string{`r.a.rule=Host('a.x')
+		r.v2.rule=Host('a.x') && PathPrefix('/v2')
+		r.v2.middlewares=strip
+		m.strip.stripprefix.prefixes=/v2
+		r.admin.rule=Host('a.x') && PathPrefix('/admin')
+		r.admin.middlewares=lan
+		m.lan.ipallowlist.sourceRange=10.0.0.0/8`},
+		map[string]string{"http://a.x/Admin": "a /Admin [10.0.0.0/8]", "http://a.x/v2/admin": "a /admin [10.0.0.0/8] X-Forwarded-Prefix:/v2"},
+		"",
 	},
 	{"a broken rule takes no other app down", []string{"r.a.rule=Hots('a.x')\nr.a.priority=99", "r.b.rule=Host('b.x')"}, map[string]string{"http://b.x/": "b /"}, "Hots is unknown"},
 	{

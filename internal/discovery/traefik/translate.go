@@ -270,6 +270,9 @@ func (t *translator) build(p *placement, filters map[string]bool) error {
 		}
 	}
 	for _, m := range p.matches {
+		if err := m.slip(); err != nil && p.chain.protects() { // another router would take the requests that were meant
+			return fmt.Errorf("its rule would protect nothing: %w", err)
+		}
 		if p.rules = append(p.rules, p.chain.rules(m, p.is.service+provider)...); len(p.rules) > maxRouterRules {
 			return fmt.Errorf("it needs more than %d rules", maxRouterRules)
 		}
@@ -445,7 +448,11 @@ func (t *translator) usePool(name string) string {
 // emit writes the rules of all placements into the result. One that cannot be served responds with 404.
 func (t *translator) emit(all []*placement) {
 	t.Frontends = map[string]settings.LabelRoutes{}
-	full := map[string]bool{}
+	full, userHeaders := map[string]bool{}, map[string][]string{} // the latter by pool
+	for _, p := range all {
+		pool := p.is.service + provider
+		userHeaders[pool] = append(userHeaders[pool], p.chain.userHeaders...)
+	}
 	for _, p := range all {
 		f, open := p.frontend, p.problem == "" && !slices.ContainsFunc(p.by, func(c *Container) bool { return t.closed[c] != "" })
 		for _, service := range append(p.signIns, p.is.service) {
@@ -473,7 +480,7 @@ func (t *translator) emit(all []*placement) {
 			if i > 0 {
 				r.Name += ":" + strconv.Itoa(i+1)
 			}
-			out.Rules = append(out.Rules, r)
+			out.Rules = append(out.Rules, withoutForged(r, userHeaders[r.Pool]))
 		}
 		for _, filter := range p.chain.filters {
 			if !slices.ContainsFunc(out.Filters, func(o route.Filter) bool { return o.Name == filter.Name }) {
@@ -493,6 +500,19 @@ func (t *translator) emit(all []*placement) {
 		}
 		t.Frontends[f.Frontend] = out
 	}
+}
+
+// withoutForged makes a rule remove the client's own copies of the headers in which other routers name the user to its app.
+func withoutForged(r route.Rule, userHeaders []string) route.Rule {
+	for _, name := range userHeaders {
+		is := func(other string) bool { return strings.EqualFold(other, name) }
+		handled := slices.ContainsFunc(r.RemoveRequest, is) || slices.ContainsFunc(r.SetRequest, func(h [2]string) bool { return is(h[0]) })
+		removable := len((&route.Rule{RemoveRequest: []string{name}}).Problems()) == 0 // otherwise its own router is closed
+		if !handled && removable && len(r.SetRequest)+len(r.RemoveRequest) < 2*maxHeaders {
+			r.RemoveRequest = append(slices.Clone(r.RemoveRequest), name)
+		}
+	}
+	return r
 }
 
 // closedRules returns the rules that keep the placement's requests from other routers.
