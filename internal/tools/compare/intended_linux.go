@@ -15,11 +15,12 @@ const (
 	ownPagesDiffer       = "its own pages, for errors, statistics and metrics, have another text and other headers"
 	refusesOtherwise     = "it refuses a source with 403, or with a reset before TLS, where HAProxy does the other"
 	guardsPaths          = "where a refusal or a password depends on the path, it decodes paths and refuses ambiguous ones"
+	coversCase           = "a refusal, a password or a limit for a path also covers other letter case and a final slash"
 	ignoresHostSpelling  = "it compares hosts without their port and their case"
 	noForwardProxy       = "it answers CONNECT with 501, and sends a request for a whole URL on with its path alone"
 	offersHTTP2          = "it offers HTTP/2 over TLS"
 	addsForwarded        = "it sends X-Forwarded-For, -Proto and -Port together"
-	removesForwarded     = "it removes X-Forwarded-* and Forwarded of clients that are not in trusted"
+	removesForwarded     = "it removes X-Forwarded-*, Forwarded, and X-Real-IP and the like of clients that are not in trusted"
 	signsCookies         = "its sticky cookie makes the response private, and is signed if the server has no value for it"
 	namesInProxyHeader   = "its PROXY header of version 2 also says what the client asked for in TLS"
 	clearsNoCookie       = "it does not clear a sticky cookie that no server has a value for"
@@ -40,6 +41,8 @@ func (v *verdict) intendedResult(q question, old, now answer) bool {
 	case q.kind == oddPath && q.Bind.Guarded && (!same || old.got != nil && old.got.target != now.got.target || old.header.Get("Location") != now.header.Get("Location")):
 		why = guardsPaths
 	case same:
+	case q.Bind.Covers && now.got == nil && now.status >= 400 && q.kind == otherCase:
+		why = coversCase
 	case q.kind == oddHost && sameResult(now, *q.usual):
 		why = ignoresHostSpelling
 	case old.failure == closed && now.status == 403 && now.got == nil, q.TLS && old.status == 403 && old.got == nil && now.failure == closed:
@@ -57,7 +60,7 @@ func (v *verdict) intendedResult(q question, old, now answer) bool {
 func (v *verdict) forwarded(q question, old, now http.Header) {
 	for _, h := range append([][2]string{q.Header}, q.headers...) {
 		name := http.CanonicalHeaderKey(h[0])
-		if i := slices.Index(old[name], h[1]); i >= 0 && (name == "Forwarded" || strings.HasPrefix(name, "X-Forwarded-")) && quoted(old[name]) != quoted(now[name]) {
+		if i := slices.Index(old[name], h[1]); i >= 0 && (name == "Forwarded" || name == "X-Real-Ip" || strings.HasPrefix(name, "X-Forwarded-")) && quoted(old[name]) != quoted(now[name]) {
 			old[name] = slices.Delete(old[name], i, i+1)
 			v.intend(removesForwarded)
 		}

@@ -37,6 +37,7 @@ type kind int
 const (
 	ordinary      kind = iota
 	oddPath            // another spelling of the path
+	otherCase          // the path in upper case
 	oddHost            // another spelling of the host
 	forProxy           // CONNECT, or a whole URL
 	repeated           // many times, to see which servers get it
@@ -128,7 +129,7 @@ func followUps(base question, served bool, plan *importer.TestPlan) (all []quest
 	for _, spelling := range spellings {
 		add("", func(q *question) { q.kind, q.Path = oddPath, spelling+query })
 	}
-	add("", func(q *question) { q.Path = strings.ToUpper(path) + query })
+	add("", func(q *question) { q.kind, q.Path = otherCase, strings.ToUpper(path)+query })
 	add("", func(q *question) { q.kind, q.Host = oddHost, strings.ToUpper(q.Host) })
 	if !strings.Contains(base.Host, ":") {
 		add("", func(q *question) { q.kind, q.Host = oddHost, fmt.Sprint(q.Host, ":", q.To.Port()) })

@@ -24,6 +24,7 @@ type proxy struct {
 	check          string   // the option that selects the kind of check; "": only connect
 	cookieValues   bool     // the sticky cookie has the values of the server lines
 	checkMethod    bool     // a line has named the method of the HTTP check
+	coversPaths    bool     // a rule or filter of it protects some paths, and so their other spellings too
 	forwardsFor    bool     // option forwardfor adds X-Forwarded-For, here or in one of its backends
 	servers        []*server
 	steps          []checkStep // of tcp-check

@@ -58,7 +58,7 @@ func (b *builder) userlist(sec *section) {
 			if len(w) > 5 && w[4] == "groups" {
 				u.groups = strings.Split(w[5], ",")
 			}
-			if problem := password.Problem(u.hash); problem != "" || strings.Contains(u.name, ":") {
+			if problem := cmp.Or(password.Problem(u.hash), password.Damage(u.hash)); problem != "" || strings.Contains(u.name, ":") {
 				b.record(d.position, Left, "this user cannot log in: "+problem)
 				continue
 			}

@@ -40,6 +40,11 @@ func (b *builder) restoreFrontend(p *proxy, f *block, tables []*block) {
 	default:
 		b.guarded[p] = true
 	}
+	p.coversPaths = slices.ContainsFunc(tables, func(x *block) bool {
+		protects := x.protects() || slices.ContainsFunc([]string{"auth", "allow", "deny_files", "source_rate"}, x.has)
+		byPath := x.has("path") || x.has("path_prefix") || x.has("path_regex")
+		return protects && byPath && (x.head == filterHead || !f.has("raw_paths"))
+	})
 }
 
 // sendsForwarded reports whether a section sets one of the headers X-Forwarded-*.
@@ -123,6 +128,9 @@ func (b *builder) noteDefaults() {
 		if b.guarded[p] {
 			b.addDifference(p.from.position, `rules compare decoded paths, and a path that servers read in different ways ("//", "/../", ";", %2F) may get 400, since it could get round a refusal or a password; raw_paths = true compares as HAProxy does`)
 		}
+		if p.coversPaths {
+			b.addDifference(p.from.position, "a refusal, a password or a limit for a path also covers that path in other letter case, with or without a final slash, and after a rewrite, since many apps take these for the same page")
+		}
 		if p.isForwardProxy() {
 			b.addDifference(p.from.position, `its servers seem to be forward proxies, which Tandem serves only with mode = "tcp": CONNECT gets 501, and a request for a whole URL arrives with its path alone`)
 		}
@@ -155,7 +163,7 @@ func (b *builder) listensAt(port string) bool {
 
 // generalDifferences hold for every frontend for HTTP.
 var generalDifferences = []string{
-	"Tandem removes X-Forwarded-*, Forwarded and Proxy from the requests of clients, and HAProxy passes them on. If other proxies are in front, such as a CDN or a balancer that terminates TLS, name their networks in trusted of each frontend: otherwise apps do not learn the client's address, nor that it used https. Lists of addresses then apply to the visitors, so move a list that admits only those proxies from allow or allow_files to the frontend's connect_from or connect_from_files. Where X-Forwarded-For is sent, -Proto and -Port are sent, too",
+	"Tandem removes X-Forwarded-*, Forwarded, Proxy, and X-Real-IP and the like from the requests of clients, and HAProxy passes them on. If other proxies are in front, such as a CDN or a balancer that terminates TLS, name their networks in trusted of each frontend: otherwise apps do not learn the client's address, nor that it used https. Lists of addresses then apply to the visitors, so move a list that admits only those proxies from allow or allow_files to the frontend's connect_from or connect_from_files. Where X-Forwarded-For is sent, -Proto and -Port are sent, too",
 	`Tandem answers CONNECT with 501, and sends "GET http://host/path" on as "GET /path". It answers 400 to a request with bare line feeds, or with "\" or "%00" in its path. If no server accepts the connection, the status is 502 or 504, not 503`,
 }
 

@@ -675,13 +675,20 @@ const ruleHead = "[[frontend.rule]]"
 func keysOf(tests []textTest) (whole []string, expression string) {
 	var all []string
 	for _, t := range tests {
-		if t.kind == textIs {
+		if t.kind == textIs && !looksLikeSlip(t.text) {
 			whole = append(whole, t.text)
 		} else {
 			all = append(all, t.expression())
 		}
 	}
 	return whole, strings.Join(all, "|")
+}
+
+// looksLikeSlip reports whether package config would take a whole path for a slip, as it does with "/a,b". An expression
+// says the same, unless the path has an escape. An asterisk stays, so that the report names it.
+func looksLikeSlip(text string) bool {
+	msg, _, _ := route.PathSlip(text)
+	return msg != "" && strings.HasPrefix(text, "/") && !strings.ContainsAny(text, "%*")
 }
 
 // expression returns the test as a regular expression.

@@ -31,6 +31,7 @@ type TestBind struct {
 	Line       int
 	TCP        bool // its mode is tcp
 	Guarded    bool // refusals or passwords depend on the path
+	Covers     bool // some of them, or a limit, also cover the path in other letter case
 	Forwarded  bool // it or a backend of it sends one of X-Forwarded-*
 	Compresses bool
 	Limited    bool   // it counts the requests of each source

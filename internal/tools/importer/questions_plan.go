@@ -345,6 +345,7 @@ func (a *TestPlan) addBinds(b *builder, p *proxy) {
 	for _, d := range p.binds() {
 		base := unmatchedValue
 		base.Bind = TestBind{File: d.file, Line: d.line, TCP: p.tcp, Guarded: b.guarded[p], Forwarded: slices.ContainsFunc(append(b.backendsOf(p), p), (*proxy).sendsForwarded)}
+		base.Bind.Covers = p.coversPaths
 		base.Bind.Limited = slices.ContainsFunc(p.body, func(d directive) bool { return strings.Contains(d.text, "track-sc") })
 		base.Bind.Compresses = slices.ContainsFunc(append(b.backendsOf(p), p), func(p *proxy) bool { _, is := p.find("compression"); return is })
 		if verify := optionOf(d.words, "verify"); verify == "required" || verify == "optional" {
