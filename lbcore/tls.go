@@ -2,11 +2,8 @@ package lbcore
 
 import (
 	"cmp"
-	"crypto/hkdf"
-	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/binary"
 	"errors"
 	"io"
 	"net"
@@ -64,8 +61,9 @@ type TLSConfig struct {
 	// ALPN are the protocols that a frontend of ModeTCP offers, the preferred first. A client that offers only others is
 	// refused. Empty: no protocol is agreed.
 	ALPN []string
-	// TicketSecrets are the secrets from which the keys of session tickets are made. The first
-	// one seals tickets, and all open them. nil: sessions are not resumed.
+	// TicketSecrets are the secrets from which the keys of session tickets for TLS 1.3 are made. The first
+	// one seals tickets, and all open them. Tickets of TLS 1.2 have random keys, which only this Proxy knows.
+	// nil: sessions are not resumed.
 	TicketSecrets [][]byte
 }
 
@@ -129,10 +127,11 @@ type tlsServer struct {
 	hosts  *route.Hosts // TLSConfig.ClientCertHosts; nil: all
 	asking *tlsServer   // for the clients of these hosts
 
-	secrets [][]byte
-	scope   string
-	mu      sync.Mutex   // held while the keys change
-	period  atomic.Int64 // the period of the ticket keys in cfg; 0: there are none yet
+	secrets    [][]byte
+	scope      string
+	randomKeys *tls.Config  // holds the keys for tickets of TLS 1.2, and nothing else
+	mu         sync.Mutex   // held while the keys change
+	period     atomic.Int64 // the period of the ticket keys in cfg; 0: there are none yet
 }
 
 func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer {
@@ -147,6 +146,7 @@ func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer 
 		secrets:     c.TicketSecrets,
 		clientCAsID: c.ClientCAsID,
 		scope:       ticketScope(frontend, c),
+		randomKeys:  new(tls.Config),
 		cfg: &tls.Config{
 			GetCertificate:         names.choose,
 			MinVersion:             max(c.MinVersion, tls.VersionTLS12),
@@ -156,6 +156,7 @@ func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer 
 			SessionTicketsDisabled: len(c.TicketSecrets) == 0,
 		},
 	}
+	s.cfg.WrapSession, s.cfg.UnwrapSession = s.sealTicket, s.openTicket
 	authorities := c.ClientCAs
 	if authorities != nil && c.CheckClient != nil {
 		authorities = authorities.Clone() // open connections are checked again when this pointer changes
@@ -189,6 +190,7 @@ func (s *tlsServer) checkChains(chains [][]*x509.Certificate) error {
 
 // inherit takes over what clients have shown to the server before a reload, if that is still enough.
 func (s *tlsServer) inherit(old *tlsServer) {
+	s.inheritTickets(old)
 	if s == nil || old == nil || s.clientCAsID != old.clientCAsID {
 		return
 	}
@@ -369,47 +371,6 @@ func (t *tlsClient) config(b *Backend, raw bool) *tls.Config {
 		cfg.NextProtos = nil
 	}
 	return cfg
-}
-
-// A session ticket lets a client come back without a full handshake. It is sealed with a key that only this
-// frontend knows, on this balancer and on all others with the same secret. So a failover costs no full
-// handshakes.
-//
-// The keys are made from the secret, the frontend and the time (HKDF, RFC 5869). So the balancers need not
-// speak to each other, or agree on which one makes the next key, and a restart loses no key. This has a price:
-// an attacker who gets the secret can open the tickets of all times, and recorded TLS 1.2 connections that were
-// given one. TLS 1.3 sessions stay closed, since each resumption agrees on new keys (psk_dhe_ke).
-//
-// Each key seals tickets for one period. The keys of the last and of the next period can open tickets, too,
-// since a peer whose clock is ahead may use the next one already. A session can be resumed for 12 to 24 hours.
-const ticketTime = 12 * time.Hour
-
-func ticketPeriod(now time.Time) int64 { return now.Unix() / int64(ticketTime/time.Second) }
-
-// ticketScope ties a ticket to the frontend, and to what that asks of its clients. A session that began
-// elsewhere, or under other rules, needs a full handshake.
-func ticketScope(frontend string, c *TLSConfig) string {
-	return frontend + "\x00" + string(c.ClientCerts) + "\x00" + c.ClientCAsID
-}
-
-// ticketKeys returns the keys of a period, the sealing one first.
-func ticketKeys(secrets [][]byte, scope string, period int64) (keys [][32]byte) {
-	for _, p := range []int64{period, period - 1, period + 1} {
-		for _, secret := range secrets {
-			keys = append(keys, ticketKey(secret, scope, p))
-		}
-	}
-	return keys
-}
-
-func ticketKey(secret []byte, scope string, period int64) (key [32]byte) {
-	info := "tandem session ticket\x00" + string(binary.BigEndian.AppendUint64(nil, uint64(period))) + scope
-	k, err := hkdf.Key(sha256.New, secret, nil, info, len(key))
-	if err != nil {
-		panic(err) // only for lengths that cannot occur
-	}
-	copy(key[:], k)
-	return key
 }
 
 var errAborted = errors.New("given up")

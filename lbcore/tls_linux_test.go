@@ -588,9 +588,9 @@ func TestOpenSSLMayNotRenegotiate(t *testing.T) {
 	testenv.Until(t, "the connection's end", func() bool { return l.counters().Current == 0 })
 }
 
-// A session that begins at one balancer can be resumed at the other one, which has the same secret. This also
-// works for openssl, and in both TLS versions.
-func TestASessionOfOneBalancerResumesAtTheOther(t *testing.T) {
+// A session that begins at one balancer can be resumed at the other one, which has the same secret, but only with
+// TLS 1.3. If the secret opened a ticket of TLS 1.2, it would open recorded sessions, too.
+func TestOnlyASessionOfTLS13ResumesAtTheOtherBalancer(t *testing.T) {
 	a := newAuthority(t)
 	secret := [][]byte{bytes.Repeat([]byte{7}, 32)}
 	frontend := func(secret [][]byte) *testbed {
@@ -604,10 +604,11 @@ func TestASessionOfOneBalancerResumesAtTheOther(t *testing.T) {
 		cfg := trusting(a, "x")
 		cfg.MaxVersion = version
 		cfg.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+		shared := version == tls.VersionTLS13
 		for i, step := range []struct {
 			at      *testbed
 			resumes bool
-		}{{lb1, false}, {lb1, true}, {lb2, true}, {lb1, true}, {other, false}, {without, false}} {
+		}{{lb1, false}, {lb1, true}, {lb2, shared}, {lb1, shared}, {lb1, true}, {other, false}, {without, false}} {
 			c := step.at.mustTLS(cfg)
 			c.send(get) // with TLS 1.3, it brings the tickets
 			c.response(t)
@@ -617,7 +618,7 @@ func TestASessionOfOneBalancerResumesAtTheOther(t *testing.T) {
 			c.Close()
 		}
 	}
-	if n := lb2.counters().TLS; n.Handshakes != 2 || n.Resumed != 2 {
+	if n := lb2.counters().TLS; n.Handshakes != 2 || n.Resumed != 1 {
 		t.Errorf("the second balancer counted %+v", n)
 	}
 
@@ -627,6 +628,28 @@ func TestASessionOfOneBalancerResumesAtTheOther(t *testing.T) {
 	fmt.Fprint(o.in, "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
 	_ = o.cmd.Wait()
 	lb2.openssl(t, "-sess_in", session).until("Reused, TLSv1.3")
+}
+
+func TestATicketOfTLS12OutlivesAReloadUnlessTheAuthoritiesChange(t *testing.T) {
+	a := newAuthority(t)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("served"))), withTLS(&lbcore.TLSConfig{
+		Certificates: []tls.Certificate{a.sign("x")}, TicketSecrets: [][]byte{make([]byte, 32)},
+	}))
+	cfg := trusting(a, "x")
+	cfg.MaxVersion, cfg.ClientSessionCache = tls.VersionTLS12, tls.NewLRUClientSessionCache(1)
+	for i, step := range []struct {
+		authorities string
+		resumes     bool
+	}{{"1", false}, {"1", true}, {"2", false}, {"2", true}} {
+		next := *l.fe.TLS
+		next.ClientCAsID, l.fe.TLS = step.authorities, &next
+		must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
+		c := l.mustTLS(cfg)
+		if got := c.ConnectionState().DidResume; got != step.resumes {
+			t.Errorf("step %d: resumed %v, want %v", i, got, step.resumes)
+		}
+		c.Close()
+	}
 }
 
 func TestCurlAsksOverTLS(t *testing.T) {
