@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -82,6 +83,9 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s := p.API.Status()
+	if len(p.API.Users()) == 0 && !admin { // anybody may be reading
+		s = withoutCheckOutput(s)
+	}
 	if strings.Contains(r.URL.RequestURI(), ";csv") {
 		h.Set("Content-Type", "text/plain; charset=utf-8")
 		_, _ = w.Write([]byte(Stat(Rows(s)))) // an error means that the client hung up
@@ -148,3 +152,16 @@ td:nth-child(-n+3), th:nth-child(-n+3) { text-align: left } tr { border-bottom: 
 <button name="action" value="ready">ready</button> <button name="action" value="drain">drain</button> <button name="action" value="maint">maint</button></form>{{end}}</tr>
 {{end}}</table></html>
 `))
+
+// withoutCheckOutput returns s without what backends and programs have answered to checks.
+func withoutCheckOutput(s status.Status) status.Status {
+	s.Pools = slices.Clone(s.Pools)
+	for i := range s.Pools {
+		backends := slices.Clone(s.Pools[i].Backends)
+		for j := range backends {
+			backends[j].Reason = backends[j].ReasonSummary()
+		}
+		s.Pools[i].Backends = backends
+	}
+	return s
+}

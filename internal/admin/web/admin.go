@@ -137,7 +137,7 @@ func (h *adminHandler) logWrongToken(from string) {
 	defer h.mu.Unlock()
 	h.wrong++
 	if now := time.Now(); now.Sub(h.logged) >= wrongEvery {
-		h.Log.Warn("a command from the status page came with a wrong token", "from", from, "times", h.wrong)
+		h.Log.Warn("a request to the status page came with a wrong token", "from", from, "times", h.wrong)
 		h.wrong, h.logged = 0, now
 	}
 }

@@ -8,6 +8,9 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -219,7 +222,7 @@ const rows = "[...document.querySelectorAll('#pools tbody tr')].map((r) => r.cel
 func TestThePageShowsTroubleFirstAndFindsOneOfFiveHundredBackends(t *testing.T) {
 	night := badNight()
 	url := serve(t, &Server{
-		Allow: local, Metrics: metrics(""), Cluster: func() []byte { return night }, History: func() []byte { return []byte("[]") },
+		Allow: local, Metrics: metrics(""), Cluster: func(Audience) []byte { return night }, History: func() []byte { return []byte("[]") },
 		Route: func(url, method string) ([]byte, error) {
 			if !strings.Contains(url, "example.com") {
 				return nil, fmt.Errorf("no frontend takes %s", url)
@@ -294,7 +297,7 @@ func TestABrowserTooManyFollowsAsSoonAsThereIsRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := pageServer()
-	s.Cluster, s.History = func() []byte { return calm }, func() []byte { return []byte("[]") }
+	s.Cluster, s.History = func(Audience) []byte { return calm }, func() []byte { return []byte("[]") }
 	url := serve(t, s)
 	b := newBrowser(t, "about:blank") // first, because it may take longer to start than the others wait
 	var others []*http.Response
@@ -359,7 +362,7 @@ func quietDay(t *testing.T) (cluster, history []byte) {
 func TestOnAQuietDayThePageIsShortAndOffersWhatMakesSense(t *testing.T) {
 	cluster, history := quietDay(t)
 	s := pageServer()
-	s.Cluster, s.History = func() []byte { return cluster }, func() []byte { return history }
+	s.Cluster, s.History = func(Audience) []byte { return cluster }, func() []byte { return history }
 	b := newBrowser(t, serve(t, s))
 	b.screen(390, 844, "light")
 	b.until(texts("#timeline .what"), "[proxy: serving → ended |The configuration was reloaded frontend.:443 · uid 0]")
@@ -392,7 +395,7 @@ func TestThePageNamesTheVRRPPartnerThatHasTheVIP(t *testing.T) {
 	const backup = `"state":"backup","vrrp":[{"id":51,"partner":{"addr":"192.168.42.13","priority":101,"master":true}}]`
 	cluster = []byte(strings.Replace(string(cluster), `"state":"active"`, backup, 1))
 	s := pageServer()
-	s.Cluster, s.History = func() []byte { return cluster }, func() []byte { return history }
+	s.Cluster, s.History = func(Audience) []byte { return cluster }, func() []byte { return history }
 	b := newBrowser(t, serve(t, s))
 	b.until(texts("#vips .who"), "[keepalived at 192.168.42.13 has the VIP]")
 	b.until("document.querySelectorAll('.nobody').length + ' ' + document.title", "0 keepalived active · Tandem")
@@ -434,7 +437,7 @@ func TestTheFirstScreenHasTheBackendsAndAStartIsOneEvent(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := pageServer()
-	s.Cluster, s.History = func() []byte { return cluster }, func() []byte { return []byte("[]") }
+	s.Cluster, s.History = func(Audience) []byte { return cluster }, func() []byte { return []byte("[]") }
 	s.Admin = Admin{
 		Tokens: tokens(t), Log: slog.New(slog.DiscardHandler),
 		Run: func(_ context.Context, _ string, c Command) (string, error) { return c.Do + " " + c.Backend, nil },
@@ -455,6 +458,36 @@ func TestTheFirstScreenHasTheBackendsAndAStartIsOneEvent(t *testing.T) {
 	if wrong := b.complaints(); len(wrong) > 0 {
 		t.Errorf("the browser complains: %q", wrong)
 	}
+}
+
+func TestThePageShowsTheDetailsOnlyWhileTheUserIsSignedIn(t *testing.T) {
+	s := pageServer()
+	s.Cluster = func(a Audience) []byte {
+		what := map[Audience]string{Visitors: "in short", Operators: "in detail"}[a]
+		return fmt.Appendf(nil, `{"node":"lb1","nodes":[{"node":"lb1","status":{}}],"trouble":[{"what":%q}]}`, what)
+	}
+	s.History = func() []byte { return []byte("[]") }
+	s.Route = func(string, string) ([]byte, error) { return []byte(`{"outcome":"answer","status":204}`), nil }
+	s.Admin = Admin{Tokens: tokens(t), Log: slog.New(slog.DiscardHandler)}
+	target, err := url.Parse(serve(t, s))
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxy := httptest.NewServer(httputil.NewSingleHostReverseProxy(target)) // so that the browser is not local
+	t.Cleanup(proxy.Close)
+	b := newBrowser(t, proxy.URL)
+	const ask = "document.querySelector('#t-url').value = 'http://x/', document.querySelector('#trace button').click(), ''"
+	b.until(texts("#wrong strong"), "[in short]")
+	b.text(ask)
+	b.until("document.querySelector('#t-answer').textContent", "Sign in with the admin token")
+
+	b.text("document.querySelector('#sign-in').click(), document.querySelector('#ask input').value = '" + secret + "', document.querySelector('#ask button').click(), ''")
+	b.until(texts("#wrong strong"), "[in detail]")
+	b.text(ask)
+	b.until("document.querySelector('#t-answer').textContent", "It is answered with 204.")
+
+	b.text("document.querySelector('#sign-in').click(), ''")
+	b.until(texts("#wrong strong, #t-answer p"), "[in short]")
 }
 
 // texts returns a script whose result lists the texts of the elements that a selector finds.

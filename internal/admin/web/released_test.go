@@ -8,7 +8,7 @@ import (
 
 func TestReleasedRoutesAreStillThere(t *testing.T) {
 	empty := func() []byte { return []byte("{}") }
-	url := serve(t, &Server{Allow: local, Metrics: metrics(""), Cluster: empty, History: empty, Route: func(string, string) ([]byte, error) { return empty(), nil }})
+	url := serve(t, &Server{Allow: local, Metrics: metrics(""), Cluster: func(Audience) []byte { return empty() }, History: empty, Route: func(string, string) ([]byte, error) { return empty(), nil }})
 	for route, want := range map[string]int{
 		"GET /": 200, "GET /metrics": 200, "GET /events": 200, "GET /admin": 200, "GET /route?url=http://example.com/": 200,
 		"POST /admin": 403, "GET /nothing": 404,

@@ -3,6 +3,8 @@
 // It is read-only unless an admin token is configured. With the token, a browser may drain backends, change weights,
 // start maintenance and hand the VIP over. The token has to come in a header of its own, from this very page.
 //
+// What may be secret, such as the output of programs or the paths of rules, is only for [Operators].
+//
 // Clients outside the allowed networks are refused. So are requests for a host name that is not configured: otherwise a
 // page from another site could read this one by DNS rebinding. Addresses are always accepted as host names.
 // Connections, requests, streams and times are bounded, so that a client cannot harm the balancer.
@@ -48,18 +50,18 @@ const (
 
 // Server serves the status address. All functions and handlers in it must be safe for concurrent use.
 type Server struct {
-	Allow   []netip.Prefix  // networks of allowed clients; none: all clients are refused
-	Metrics http.Handler    // at /metrics
-	Cluster func() []byte   // the page's contents, as JSON in one line
-	History func() []byte   // the past values for the page's charts, likewise
-	Changed <-chan struct{} // signals a change worth showing at once; nil: there is no such signal
+	Allow   []netip.Prefix        // networks of allowed clients; none: all clients are refused
+	Metrics http.Handler          // at /metrics
+	Cluster func(Audience) []byte // the page's contents, as JSON in one line
+	History func() []byte         // the past values for the page's charts, likewise
+	Changed <-chan struct{}       // signals a change worth showing at once; nil: there is no such signal
 
 	// Hosts returns the host names under which the page may be requested, besides addresses and localhost. With other
 	// names, a page from another site could read this one by DNS rebinding. nil: none.
 	Hosts func() []string
 	Admin Admin // for commands; the zero value refuses all
 
-	// Route returns, as JSON, where a request would go. An error is shown to the user unchanged. nil: not available.
+	// Route tells operators, as JSON, where a request would go. An error is shown to the user unchanged. nil: not available.
 	Route func(url, method string) ([]byte, error)
 
 	limiter atomic.Pointer[connlimit.Limiter] // set by Serve
@@ -125,8 +127,10 @@ func (s *Server) handler(snapshots *stream) http.Handler {
 	admin := newAdminHandler(s.Admin)
 	mux.HandleFunc("GET /admin", admin.state)
 	mux.HandleFunc("POST /admin", admin.command)
-	mux.HandleFunc("GET /events", func(w http.ResponseWriter, r *http.Request) { snapshots.serve(w, r, s.History) })
-	mux.HandleFunc("GET /route", s.route)
+	mux.HandleFunc("GET /events", func(w http.ResponseWriter, r *http.Request) {
+		snapshots.serve(w, r, s.History, func() Audience { return admin.audience(r) })
+	})
+	mux.HandleFunc("GET /route", admin.forOperators(s.route))
 	return s.guard(mux)
 }
 

@@ -26,7 +26,7 @@ const (
 
 // stream makes each picture once for all clients that follow the page, and none while there is no client.
 type stream struct {
-	snapshot func() []byte // JSON, in one line
+	snapshot func(Audience) []byte // JSON, in one line
 
 	mu    sync.Mutex // protects what follows
 	count int        // clients that follow the page
@@ -36,11 +36,11 @@ type stream struct {
 
 // frame is a picture, and a channel that is closed when there is a newer one.
 type frame struct {
-	data  []byte
+	data  map[Audience]func() []byte // each is made when the first client of that audience asks for it
 	newer chan struct{}
 }
 
-func newStream(snapshot func() []byte) *stream {
+func newStream(snapshot func(Audience) []byte) *stream {
 	return &stream{snapshot: snapshot, first: make(chan struct{}, 1), now: frame{newer: make(chan struct{})}}
 }
 
@@ -71,7 +71,10 @@ func (s *stream) run(ctx context.Context, changed <-chan struct{}) {
 			continue
 		}
 		made = time.Now()
-		next := frame{s.snapshot(), make(chan struct{})}
+		next := frame{make(map[Audience]func() []byte), make(chan struct{})}
+		for _, a := range []Audience{Visitors, Operators} {
+			next.data[a] = sync.OnceValue(func() []byte { return s.snapshot(a) })
+		}
 		s.mu.Lock()
 		old := s.now
 		s.now = next
@@ -117,8 +120,9 @@ func (s *stream) current() frame {
 }
 
 // serve sends server-sent events: each picture, and the history first and now and then. A slow client misses some
-// pictures, and a client that does not read is disconnected.
-func (s *stream) serve(w http.ResponseWriter, r *http.Request, history func() []byte) {
+// pictures, and a client that does not read is disconnected. audience is called for each picture, so that a token stops counting
+// when it is replaced.
+func (s *stream) serve(w http.ResponseWriter, r *http.Request, history func() []byte, audience func() Audience) {
 	if !s.join() {
 		w.Header().Set("Retry-After", "10")
 		http.Error(w, fmt.Sprintf("%d browsers follow this page already, which is the limit", maxStreams), http.StatusServiceUnavailable)
@@ -146,7 +150,7 @@ func (s *stream) serve(w http.ResponseWriter, r *http.Request, history func() []
 			}
 		}
 		f := s.current()
-		if f.data != nil && !send("cluster", f.data) {
+		if f.data != nil && !send("cluster", f.data[audience()]()) {
 			return
 		}
 		select {

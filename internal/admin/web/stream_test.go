@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -19,7 +20,7 @@ import (
 func TestASnapshotIsMadeEachSecondForAllAndNoneForNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var made atomic.Int64
-		s := newStream(func() []byte { return fmt.Append(nil, made.Add(1)) })
+		s := newStream(func(Audience) []byte { return fmt.Append(nil, made.Add(1)) })
 		changed := make(chan struct{})
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
@@ -28,11 +29,12 @@ func TestASnapshotIsMadeEachSecondForAllAndNoneForNobody(t *testing.T) {
 		if made.Load() != 0 {
 			t.Errorf("%d pictures were made for nobody", made.Load())
 		}
+		following, leave := context.WithCancel(ctx)
 		for range 2 {
-			if !s.join() {
-				t.Fatal("nobody may follow")
-			}
+			c := &slowClient{ResponseWriter: httptest.NewRecorder(), stops: math.MaxInt}
+			go s.serve(c, httptest.NewRequestWithContext(following, http.MethodGet, "/events", nil), func() []byte { return nil }, visitor)
 		}
+		time.Sleep(time.Millisecond) // they read the history
 		synctest.Wait()
 		if n := made.Load(); n < 1 || n > 2 {
 			t.Errorf("two who come are shown %d pictures at once, want 1 or 2", n)
@@ -56,9 +58,8 @@ func TestASnapshotIsMadeEachSecondForAllAndNoneForNobody(t *testing.T) {
 		if n := made.Load() - before; n < 3 || n > 8 {
 			t.Errorf("%d pictures in a second of changes, want one in %v at most", n, changeInterval)
 		}
-		s.leave()
-		s.leave()
-		synctest.Wait()
+		leave()
+		time.Sleep(time.Millisecond) // they may be reading
 		before = made.Load()
 		time.Sleep(time.Minute)
 		if n := made.Load() - before; n > 1 {
@@ -68,6 +69,8 @@ func TestASnapshotIsMadeEachSecondForAllAndNoneForNobody(t *testing.T) {
 		<-done
 	})
 }
+
+func visitor() Audience { return Visitors }
 
 // slowClient reads 100 KB in a second, until it stops.
 type slowClient struct {
@@ -99,13 +102,13 @@ func (c *slowClient) Write(b []byte) (int, error) {
 func TestASlowClientGetsTheWholeSnapshotAndOneThatStopsIsSentAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 2_000_000
-		s := newStream(func() []byte { return make([]byte, size) })
+		s := newStream(func(Audience) []byte { return make([]byte, size) })
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go s.run(ctx, nil)
 		c := &slowClient{ResponseWriter: httptest.NewRecorder(), stops: 2 * size}
 		began := time.Now()
-		s.serve(c, httptest.NewRequestWithContext(ctx, http.MethodGet, "/events", nil), func() []byte { return []byte("[]") })
+		s.serve(c, httptest.NewRequestWithContext(ctx, http.MethodGet, "/events", nil), func() []byte { return []byte("[]") }, visitor)
 		if c.got < c.stops {
 			t.Errorf("of pictures of %d bytes it got %d bytes, until it was sent away after %v", size, c.got, time.Since(began))
 		}
@@ -132,7 +135,7 @@ func follow(t *testing.T, url string) (*http.Response, *bufio.Scanner) {
 
 func pageServer() *Server {
 	return &Server{
-		Allow: local, Metrics: metrics("m"), Cluster: func() []byte { return []byte(`{"node":"lb1"}`) },
+		Allow: local, Metrics: metrics("m"), Cluster: func(Audience) []byte { return []byte(`{"node":"lb1"}`) },
 		History: func() []byte { return []byte(`[1]`) },
 	}
 }

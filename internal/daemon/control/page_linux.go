@@ -89,9 +89,12 @@ func (p *Process) stateReason(group, state string) string {
 }
 
 // pageData returns the contents of the page. It also records that somebody is looking at the page.
-func (p *Process) pageData() []byte {
+func (p *Process) pageData(audience web.Audience) []byte {
 	p.views.markViewed(time.Now())
 	c := p.clusterView()
+	if audience != web.Operators {
+		c = redactCluster(c)
+	}
 	states, handovers := map[string]map[string]string{}, map[string]map[string][]status.SelfTest{}
 	ports := map[string]map[string]string{}
 	for _, v := range c.Nodes {

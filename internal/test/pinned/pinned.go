@@ -102,6 +102,12 @@ func missing(at string, want, got any) (out []string) {
 	return nil
 }
 
+// Filled returns a value with every field of its JSON set. Each string is "text".
+func Filled[T any]() (v T) {
+	fill(reflect.ValueOf(&v).Elem())
+	return v
+}
+
 // fill sets every field to a value other than zero.
 func fill(v reflect.Value) {
 	switch p := v.Addr().Interface().(type) {

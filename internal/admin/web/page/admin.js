@@ -6,6 +6,12 @@ import { el, text, cls } from "./dom.js";
 const $ = (id) => document.getElementById(id);
 let token = "";
 
+// credentials returns the headers for a request, so that a signed-in user gets the details.
+export const credentials = () => (token ? { "Tandem-Token": token } : {});
+
+// session fires "change" when the user has signed in or out.
+export const session = new EventTarget();
+
 // ask shows a dialog and returns the choice, null for none. choices are [value, label].
 function ask(title, detail, choices, body = "") {
   const d = $("ask");
@@ -44,7 +50,7 @@ function notify(message, good) {
 async function send(command) {
   let body;
   try {
-    const r = await fetch("admin", { method: "POST", headers: { "Content-Type": "application/json", "Tandem-Token": token }, body: JSON.stringify(command) });
+    const r = await fetch("admin", { method: "POST", headers: { "Content-Type": "application/json", ...credentials() }, body: JSON.stringify(command) });
     body = await r.json();
     if (r.status === 401) signOut();
     if (!r.ok) { notify(`Refused: ${body.error}`, false); return false; }
@@ -60,6 +66,8 @@ function signOut() {
   token = "";
   document.body.classList.remove("admin");
   text($("sign-in"), "Sign in");
+  $("t-answer").replaceChildren();
+  session.dispatchEvent(new Event("change"));
 }
 
 async function signIn() {
@@ -71,6 +79,7 @@ async function signIn() {
   if (!choice || !token || !(await send({ do: "nothing" }))) { signOut(); return; }
   document.body.classList.add("admin");
   text($("sign-in"), "Sign out");
+  session.dispatchEvent(new Event("change"));
 }
 
 const meaning = {

@@ -1,6 +1,7 @@
 import { el, text, cls, sync, badge, table, row, facts } from "./dom.js";
 import { heard, stateOf, advertisedActive, vrrpMaster, stale } from "./cluster.js";
 import { showBackends, filterTo } from "./backends.js";
+import { follow } from "./events.js";
 import { showRules } from "./rules.js";
 import { showTimeline } from "./timeline.js";
 import { showTraffic, setHistory } from "./traffic.js";
@@ -13,23 +14,17 @@ let last = null, lastAt = 0, alarm = "", refused = false;
 
 // ── What comes from the balancer ────────────────────────────────────────────
 
-follow();
-
-function follow() {
-  const events = new EventSource("events");
-  events.addEventListener("history", (e) => setHistory(JSON.parse(e.data)));
-  events.addEventListener("cluster", (e) => {
-    last = JSON.parse(e.data);
+follow({
+  history: setHistory,
+  cluster(c) {
+    last = c;
     lastAt = performance.now();
     show(last);
-  });
-  events.onerror = () => {
-    // It tries again by itself, except after an answer that refuses it, as when too many browsers follow.
-    refused = events.readyState === EventSource.CLOSED;
-    if (refused) setTimeout(follow, 5000);
-    link();
-  };
-}
+  },
+}, (wasRefused) => {
+  refused = wasRefused;
+  link();
+});
 
 setInterval(link, 1000);
 

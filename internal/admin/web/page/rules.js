@@ -1,6 +1,7 @@
 // Which rules there are, how long certificates last, and where a request would go.
 
 import { el, text, cls, sync, table, row } from "./dom.js";
+import { credentials } from "./admin.js";
 import { heard } from "./cluster.js";
 import { count } from "./words.js";
 
@@ -50,7 +51,7 @@ $("trace").onsubmit = async (e) => {
   const out = $("t-answer"), url = $("t-url").value.trim();
   if (!url) { $("t-url").focus(); return; }
   try {
-    const r = await fetch(`route?${new URLSearchParams({ url, method: $("t-method").value })}`), a = await r.json();
+    const r = await fetch(`route?${new URLSearchParams({ url, method: $("t-method").value })}`, { headers: credentials() }), a = await r.json();
     if (!r.ok) { out.replaceChildren(el("p", "notice", a.error)); return; }
     const steps = (a.steps ?? []).map((s) => el("li", s.fits ? "fits" : "", `${s.rule}: ${s.fits ? "fits" : s.why}`));
     out.replaceChildren(el("p", "verdict", verdicts[a.outcome](a)), el("p", "about", `Frontend ${a.frontend}${steps.length ? ", rules in their order:" : ", which has no rules."}`), el("ol", "steps", ...steps));

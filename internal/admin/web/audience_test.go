@@ -1,0 +1,39 @@
+package web
+
+import (
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"testing"
+)
+
+func TestOnlyLocalClientsAndHoldersOfTheTokenAreOperators(t *testing.T) {
+	s := &Server{
+		Allow: []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}, Metrics: metrics(""),
+		Admin: Admin{Tokens: tokens(t), Log: slog.New(slog.DiscardHandler)},
+		Route: func(string, string) ([]byte, error) { return []byte("{}"), nil },
+	}
+	for _, c := range []struct {
+		from, header, value string
+		want                int
+	}{
+		{"127.0.0.1:1", "", "", 200},
+		{"[::1]:1", "", "", 200},
+		{"[::ffff:127.0.0.1]:1", "", "", 200},
+		{"192.168.42.1:1", "", "", 403},
+		{"192.168.42.1:1", tokenHeader, secret, 200},
+		{"192.168.42.1:1", tokenHeader, "d3Jvbmc=", 403},
+		{"192.168.42.1:1", "X-Forwarded-For", "127.0.0.1", 403},
+		{"127.0.0.1:1", "X-Forwarded-For", "203.0.113.1", 403},
+		{"127.0.0.1:1", "Forwarded", "for=203.0.113.1", 403},
+	} {
+		r, w := httptest.NewRequest(http.MethodGet, "http://localhost/route", nil), httptest.NewRecorder()
+		if r.RemoteAddr = c.from; c.header != "" {
+			r.Header.Set(c.header, c.value)
+		}
+		if s.handler(nil).ServeHTTP(w, r); w.Code != c.want {
+			t.Errorf("%+v: status %d", c, w.Code)
+		}
+	}
+}
