@@ -104,6 +104,7 @@ func (c *frontendChecker) frontend() settings.Frontend {
 	if !raw.Mode.Bad {
 		c.mode(&f)
 		c.nat(&f)
+		c.protocol(&f)
 	}
 	if !raw.Pool.Bad && !c.partial {
 		c.poolOf(&f)

@@ -67,6 +67,7 @@ func (p *Process) status() status.Status {
 	p.programs.AddTo(&s)
 	s.Gossip = gossip(p.cluster.Stats())
 	s.Gossip.Keys = p.gossipKeys()
+	s.Gossip.TurnedAway = p.cluster.TurnedAway()
 	s.Gossip.Strangers, s.Gossip.Subnets = p.cluster.Strangers(), p.subnets
 	s.DroppedConns = map[string]uint64{"gossip": p.cluster.DroppedStreams()}
 	if page := p.page.Load(); page != nil {

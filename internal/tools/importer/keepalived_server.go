@@ -66,7 +66,7 @@ func frontendMode(vs *statement, all []*statement, vips []netip.Addr) (mode, why
 	for _, other := range all {
 		if same, _, ok := service(other); ok && other != vs && other.words[0] == "virtual_server" && same == at {
 			if _, theirs := kernelMode(other); !slices.Equal(theirs, servers) {
-				return "", "mode = " + quote(mode) + " takes TCP and UDP together, and they have different servers here"
+				return "", "mode = " + quote(mode) + " has one pool for the TCP and the UDP of a port, and they have different servers here"
 			}
 		}
 	}
@@ -111,10 +111,13 @@ func (k *keepalivedImport) virtualServer(s *statement, all []*statement) {
 	f.setRequired("listen", quote(at.String()), s.position)
 	f.setRequired("pool", quote(name), s.position)
 	f.setRequired("mode", quote(cmp.Or(mode, protocol)), s.position)
+	if mode != "" {
+		k.confineKernelService(s, all, f, mode)
+	}
 	if mode == "nat" {
 		f.setRequired("nat_source", quote("client"), s.position)
 	}
-	if protocol == "udp" || proxied == "" {
+	if protocol == "udp" || mode != "" && !f.has("protocol") {
 		f.set("idle_timeout", quote("5m"), s.position) // as IPVS remembers datagrams
 	}
 	pool := k.table(poolHead(name), s.position)
@@ -122,11 +125,11 @@ func (k *keepalivedImport) virtualServer(s *statement, all []*statement) {
 	switch {
 	case mode == "nat":
 		note = `mode = "nat": servers see the client's address, as before; they must be other hosts, whose gateway is a VIP that moves with this one; ` +
-			`without nat_source = "client" they see a VIP, and need no gateway; both TCP and UDP are translated` +
+			`without nat_source = "client" they see a VIP, and need no gateway` +
 			choose(find([]*statement{s}, "lb_algo", "lvs_sched") == nil, "; "+hashOf(s, mode)+" chooses the server", "")
 	case mode == "forward":
 		note = `mode = "forward": servers see the client's address and answer it directly, as before; they must be other hosts on the segment of the VIP's interface; ` +
-			"both TCP and UDP are forwarded, by a hash of the client's address and port, and bypass this host's firewall"
+			"a hash of the client's address and port chooses the server"
 	case find([]*statement{s}, "lb_algo", "lvs_sched") == nil:
 		pool.set("policy", quote(schedulers[algorithm(s)]), s.position)
 	}
