@@ -65,10 +65,10 @@ type Cluster struct {
 	siteSignal   chan struct{}            // the seeds or the balancers have changed; capacity 1
 	metOtherSite atomic.Bool              // a join was refused, so the snapshot may be that site's
 
-	seedAddrs seedAddrs
+	seedAddrs  seedAddrs
 	turnedAway strangers // by Config.Admit
-	strangers strangers
-	streams   *connlimit.Limiter
+	strangers  strangers
+	streams    *connlimit.Limiter
 
 	metaBytes      atomic.Pointer[[]byte] // what memberlist announces
 	inbox          chan Message           // from delegate to Run

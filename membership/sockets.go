@@ -62,7 +62,7 @@ func newSocketTransport(bind netip.AddrPort, advertise netip.Addr, streams *conn
 	t := &socketTransport{
 		tcp: streams.Listener(tcp), udp: udp, datagrams: datagrams, turnsAway: turnsAway, log: log,
 		advertise: netip.AddrPortFrom(advertise, tcp.Addr().(*net.TCPAddr).AddrPort().Port()),
-		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn),
+		packets:   make(chan *memberlist.Packet), streams: make(chan net.Conn),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.tasks.Go(t.accept)

@@ -45,7 +45,9 @@ services:
     hostname: docker
     command: ["agent", "--docker", "--gossip-key-file", "/run/secrets/gossip_key", "--join", "172.30.42.11,172.30.42.12"]
     # Whoever has this socket is as good as root on the host. The agent only asks.
-    volumes: ["/var/run/docker.sock:/run/docker.sock"]
+    volumes: ["/var/run/docker.sock:/run/docker.sock", "agent:/var/lib/tandem-agent"]
+    # There it keeps the settings of Traefik's container, which go on protecting the apps when that is removed.
+    environment: ["STATE_DIRECTORY=/var/lib/tandem-agent"]
     cap_drop: ["ALL"]
     read_only: true
     secrets: ["gossip_key"]
@@ -64,6 +66,7 @@ networks:
 volumes:
   lb1:
   lb2:
+  agent:
 
 secrets:
   gossip_key:

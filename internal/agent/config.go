@@ -33,7 +33,7 @@ type Config struct {
 	Stdout, Stderr io.Writer    // for the output lines of the processes; default: the agent's own
 	Started        func()       // called once when nothing can keep the agent from running any more; may be nil
 	ShowStatus     func(string) // gets a line for the service manager whenever it changes; may be nil
-	StateDir       string       // has the snapshot and the keyring, unless the configuration names them; empty: none
+	StateDir       string       // has Traefik's settings, and the snapshot and the keyring unless the configuration names them; empty: none
 
 	// InContainer says that the agent runs in a container itself. Then its end says nothing about the other containers, since
 	// Docker signals each of them when the host stops. So it announces them as unattended, and they do not leave.

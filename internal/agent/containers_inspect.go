@@ -37,7 +37,7 @@ func InspectDocker(ctx context.Context, cfg config.Docker, self netip.Addr) (Doc
 			s.Containers = append(s.Containers, ContainerStatus{Container: id[:min(len(id), 12)], Why: err.Error()})
 			continue
 		}
-		p := planContainer(of, cfg, self, static)
+		p := planContainer(of, cfg, self, engine.ID, static)
 		if !of.Running || !p.member() && p.problem == nil && len(p.ignored) == 0 {
 			continue
 		}

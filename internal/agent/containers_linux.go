@@ -49,9 +49,10 @@ type containers struct {
 	log         *slog.Logger
 	agents      map[string]*containerAgent // by the container's ID
 	uninspected map[string]bool            // IDs of containers that the engine could not describe
-	static      *traefik.Static            // of the Traefik that was last seen on this host; it is kept when its container is removed
-	survived    chan string                // containers that still run although they were told to stop
-	stopping    chan struct{}              // closed by stop
+	static      *traefik.Static            // of all containers of Traefik that have counted on this host
+	seen        *staticStore
+	survived    chan string   // containers that still run although they were told to stop
+	stopping    chan struct{} // closed by stop
 	stopOnce    sync.Once
 	forced      chan struct{} // closed by force
 	forceOnce   sync.Once
@@ -83,10 +84,10 @@ func (t *containerAgent) update(s containerState) {
 	t.updates <- s
 }
 
-func newContainers(a *agent) *containers {
+func newContainers(a *agent, seen *staticStore) *containers {
 	self := a.cluster.Self()
 	return &containers{
-		cfg: a.cfg, self: self.Addr, seed: netip.AddrPortFrom(self.Addr, self.Port).String(), keys: a.cluster.Keys, log: a.cfg.Log,
+		cfg: a.cfg, self: self.Addr, seed: netip.AddrPortFrom(self.Addr, self.Port).String(), keys: a.cluster.Keys, log: a.cfg.Log, seen: seen,
 		agents: map[string]*containerAgent{}, uninspected: map[string]bool{}, survived: make(chan string), stopping: make(chan struct{}), forced: make(chan struct{}), gone: make(chan struct{}),
 	}
 }
@@ -233,11 +234,9 @@ func (c *containers) follow(ctx context.Context) (followed bool, err error) {
 
 // reconcileAll adds the running containers, and removes those that have ended.
 func (c *containers) reconcileAll(ctx context.Context, engine *docker.Engine) error {
-	static, err := engine.Static(ctx)
-	if err != nil {
+	if _, err := c.readStatic(ctx, engine); err != nil {
 		return err
 	}
-	c.static = cmp.Or(static, c.static)
 	running, err := engine.Running(ctx, docker.OwnLabels, docker.TraefikLabels)
 	if err != nil {
 		return err
@@ -255,6 +254,22 @@ func (c *containers) reconcileAll(ctx context.Context, engine *docker.Engine) er
 	return nil
 }
 
+// readStatic brings Traefik's own settings up to date, and reports whether they have changed.
+func (c *containers) readStatic(ctx context.Context, engine *docker.Engine) (changed bool, err error) {
+	if c.cfg.Docker.IgnoreTraefik {
+		return false, nil
+	}
+	present, err := engine.Static(ctx)
+	if err != nil {
+		return false, err
+	}
+	before := c.static
+	if c.static, err = c.seen.update(present); err != nil {
+		c.log.Error("the settings of Traefik could not be stored, so only the balancers remember them", "err", err)
+	}
+	return !reflect.DeepEqual(before, c.static), nil
+}
+
 // handleEvent handles an event.
 func (c *containers) handleEvent(ctx context.Context, engine *docker.Engine, ev docker.Event) error {
 	switch ev.Action {
@@ -262,7 +277,10 @@ func (c *containers) handleEvent(ctx context.Context, engine *docker.Engine, ev 
 		c.end(ev.ID)
 		return nil
 	case "start": // it may be a Traefik, whose configuration is about all containers
-		if static, err := engine.Static(ctx); err == nil && static != nil && !reflect.DeepEqual(static, c.static) {
+		switch changed, err := c.readStatic(ctx, engine); {
+		case err != nil:
+			return err // the next connection asks again
+		case changed:
 			return c.reconcileAll(ctx, engine)
 		}
 	case "kill":
@@ -372,7 +390,7 @@ func (c *containers) reconcile(ctx context.Context, engine *docker.Engine, id st
 		c.end(id)
 		return nil
 	}
-	plan := planContainer(of, c.cfg.Docker, c.self, c.static)
+	plan := planContainer(of, c.cfg.Docker, c.self, engine.ID, c.static)
 	cfg := c.agentOf(of, &plan)
 	if plan.member() && c.agents[id] == nil && len(c.agents) >= maxContainers {
 		plan = containerPlan{problem: fmt.Errorf("the limit of %d announced containers is reached", maxContainers)}

@@ -28,10 +28,11 @@ type containerPlan struct {
 // a middleware of others, and the requests of its routers must not go elsewhere.
 func (p *containerPlan) member() bool { return len(p.apps) > 0 || p.document != nil }
 
-// planContainer reads a container's labels, for an agent that others reach at self.
-func planContainer(of docker.Container, cfg config.Docker, self netip.Addr, static *traefik.Static) containerPlan {
+// planContainer reads a container's labels, for an agent that others reach at self. host is the ID of its engine.
+func planContainer(of docker.Container, cfg config.Docker, self netip.Addr, host string, static *traefik.Static) containerPlan {
 	labels, own := docker.Traefik(of, static), append(ownAddrs(), self)
 	p, doc := containerPlan{tags: map[string]string{}}, labels.Document
+	doc.Host, doc.IgnoresStatic = host, cfg.IgnoreTraefik
 	if !labels.Disabled {
 		p.ignored = labels.Ignored()
 	}

@@ -86,7 +86,11 @@ func Run(ctx context.Context, cfg Config, signals <-chan os.Signal) (exitCode in
 	}
 	a.announcer = newAnnouncer(a.cluster, cfg.Log)
 	if cfg.Docker.Socket != "" {
-		a.containers = newContainers(a)
+		seen, err := openStaticStore(&cfg)
+		if err != nil {
+			return 1, err
+		}
+		a.containers = newContainers(a, seen)
 	}
 	if cfg.Started != nil {
 		cfg.Started()

@@ -211,6 +211,7 @@ type AgentFlags struct {
 	Gossip, Advertise, GossipKeyFile, Keyring, Snapshot string
 	Prefix, Syslog                                      string
 	Docker                                              string // the engine's socket
+	IgnoreTraefik                                       bool
 
 	// These apply to every app given by flags.
 	Addr, CheckInterval, CheckTimeout, Rise, Fall string
@@ -291,6 +292,9 @@ func (f *AgentFlags) put(c *agentChecker, root *node) {
 	root.sub("log").flag("prefix", "--prefix", kindText, f.Prefix)
 	root.sub("syslog").flag("to", "--syslog", kindText, f.Syslog)
 	root.sub("docker").flag("socket", "--docker", kindText, f.Docker)
+	if f.IgnoreTraefik {
+		root.sub("docker").flag("ignore_traefik", "--ignore-traefik", kindBool, "true")
+	}
 	f.command(c, root)
 	f.apps(c, root)
 }

@@ -12,17 +12,21 @@ import (
 type Docker struct {
 	Socket  string // empty: none
 	Network string // network on which balancers reach the containers; empty: found for each container
+
+	IgnoreTraefik bool // the settings of Traefik's own container do not count, and the remembered ones are forgotten
 }
 
 type rawDocker struct {
 	table
 	Socket  text `toml:"socket"`
 	Network text `toml:"network"`
+
+	IgnoreTraefik boolean `toml:"ignore_traefik" default:"false"`
 }
 
 // docker checks the table [docker].
 func (c *agentChecker) docker(r *rawDocker) Docker {
-	d := Docker{Network: r.Network.V}
+	d := Docker{Network: r.Network.V, IgnoreTraefik: r.IgnoreTraefik.V}
 	if r.Socket.Set {
 		r.Socket.V = strings.TrimPrefix(r.Socket.V, "unix://") // as in DOCKER_HOST
 		d.Socket = c.socket(r.Socket)

@@ -37,6 +37,7 @@ const wantedVersion = "1.44"
 // Engine is a Docker engine, or a compatible one such as Podman's service.
 type Engine struct {
 	Name    string // of its host
+	ID      string // tells it from the engines of other hosts
 	Version string
 	http    *http.Client
 	api     string // version, as in /v1.41
@@ -56,9 +57,9 @@ func Open(ctx context.Context, socket string) (*Engine, error) {
 		return nil, err
 	}
 	e.Version, e.api = version.Version, "/v"+apiVersion(version.MinAPIVersion, version.APIVersion)
-	var info struct{ Name string }
+	var info struct{ Name, ID string }
 	err := e.get(ctx, e.api+"/info", &info)
-	e.Name = info.Name
+	e.Name, e.ID = info.Name, cmp.Or(info.ID, info.Name)
 	return e, err
 }
 

@@ -206,6 +206,9 @@ func (p *Process) run(ctx context.Context, o startMessage) error {
 	}
 	defer has.close()
 	p.damaged = has.emptied()
+	if err := p.pools.labels.Open(has.traefik); err != nil {
+		p.damaged = append(p.damaged, err.Error())
+	}
 	p.pools.configure(o.m.Pools)
 	cfg := clusterConfig(p.initial)
 	if len(o.m.GossipKeys) == 0 {

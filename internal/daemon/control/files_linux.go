@@ -12,8 +12,8 @@ import (
 )
 
 // stateFiles is the number of files of a node that keeps a state: the members, the gossip keys, two for the timeline,
-// and the overrides of backends.
-const stateFiles = 5
+// the overrides of backends, and the settings of Traefik's containers.
+const stateFiles = 6
 
 // inheritedFiles has the files and sockets that the keeper opened for this process, which has no right to do so.
 type inheritedFiles struct {
@@ -23,6 +23,7 @@ type inheritedFiles struct {
 	keys      *os.File
 	timeline  []*os.File
 	overrides *os.File
+	traefik   *os.File
 	stats     net.Listener // for HAProxy's commands; nil: there is none
 }
 
@@ -43,10 +44,10 @@ func inheritFiles(m *ipc.ControlStart, files []*os.File) (*inheritedFiles, error
 	}
 	if n := len(files) - want; n != 0 && n != stateFiles {
 		closeAll(files)
-		return nil, fmt.Errorf("the keeper sent %d descriptors, want the sockets, and perhaps the files of members, gossip keys, timeline and backends", len(files))
+		return nil, fmt.Errorf("the keeper sent %d descriptors, want the sockets, and perhaps the files of members, gossip keys, timeline, backends and Traefik", len(files))
 	}
 	if state := files[1 : len(files)-want+1]; len(state) > 0 {
-		g.members, g.keys, g.timeline, g.overrides = state[0], state[1], state[2:4], state[4]
+		g.members, g.keys, g.timeline, g.overrides, g.traefik = state[0], state[1], state[2:4], state[4], state[5]
 	}
 	if g.admin, err = listener(files[0], "admin socket"); err == nil && m.StatusPage {
 		g.page, err = listener(files[len(files)-1], "status page")
@@ -91,7 +92,7 @@ func (g *inheritedFiles) close() {
 			l.Close()
 		}
 	}
-	closeAll(append([]*os.File{g.members, g.keys, g.overrides}, g.timeline...))
+	closeAll(append([]*os.File{g.members, g.keys, g.overrides, g.traefik}, g.timeline...))
 }
 
 func closeAll(files []*os.File) {
@@ -107,8 +108,8 @@ func (g *inheritedFiles) emptied() (all []string) {
 	if g.members == nil {
 		return nil
 	}
-	names := []string{"members", "gossip-keys", "timeline.0", "timeline.1"}
-	for i, f := range append([]*os.File{g.members, g.keys}, g.timeline...) {
+	names := []string{"members", "gossip-keys", "traefik", "timeline.0", "timeline.1"}
+	for i, f := range append([]*os.File{g.members, g.keys, g.traefik}, g.timeline...) {
 		if statefile.Emptied(f) {
 			all = append(all, "the file "+names[i]+" in state_dir was empty at the start")
 		}

@@ -45,7 +45,7 @@ func (t *translator) keepPrivate(p *placement) {
 	switch static, from := t.staticOn(p.defined, f); {
 	case static.Bound == "" || len(f.Allow) > 0 || isLoopback(boundHost(f.Listen)) || boundHost(f.Listen) == static.Bound:
 	case isLoopback(static.Bound):
-		p.problem = cmp.Or(p.problem, fmt.Sprintf("the container %s serves it only at %s"+forgotten+"list its clients in allow of the frontend %s", from, static.Bound, f.Frontend))
+		p.problem = cmp.Or(p.problem, fmt.Sprintf("the container %s serves it only at %s"+toReplace+"list its clients in allow of the frontend %s", from, static.Bound, f.Frontend))
 	default:
 		t.note(p.by[0], false, "the container %s serves the router %s only at %s, but the frontend %s lets all clients in; if that address kept it private, list its clients in allow", from, p.is.name, static.Bound, f.Frontend)
 	}

@@ -30,7 +30,10 @@ type Document struct {
 	Labels  map[string]string `json:"labels"`            // those with Prefix
 	Apps    []App             `json:"apps,omitempty"`    // one for each app that its agent announces, in that order
 	Problem string            `json:"problem,omitempty"` // why a service has no app
-	Static  *Static           `json:"static,omitempty"`  // of the Traefik on its host
+	Static  *Static           `json:"static,omitempty"`  // of the Traefik on its host; nil: its agent knows of none
+
+	Host          string `json:"host,omitempty"`           // identifies the Docker engine, for a [Memory]
+	IgnoresStatic bool   `json:"ignores_static,omitempty"` // the operator has lifted the settings of Traefik on that host
 }
 
 // App says what an announced app stands for.

@@ -28,7 +28,7 @@ func (t *translator) place(r *defined[router], all []*defined[router]) (places [
 			listens = true
 			static, from := t.staticOn(r, f)
 			if static.Redirects && !f.TLS && !t.redirected(r.is) {
-				t.note(r.by[0], false, `the router %s gets no plain HTTP, which the container %s redirects`+forgotten+`replace label_hosts of the frontend %s by redirect = "https"`, r.is.name, from, f.Frontend)
+				t.note(r.by[0], false, `the router %s gets no plain HTTP, which the container %s redirects`+toReplace+`replace label_hosts of the frontend %s by redirect = "https"`, r.is.name, from, f.Frontend)
 				continue
 			}
 			p := &placement{defined: r, frontend: f, matches: confine(r.is.matches, f.Labels.Hosts)}
@@ -44,7 +44,7 @@ func (t *translator) place(r *defined[router], all []*defined[router]) (places [
 				switch rival := tlsRival(p, all); {
 				case rival == nil && (len(r.is.entrypoints) > 0 || !plain):
 				case rival == nil && static.TLS:
-					t.note(r.by[0], false, "only the command of the container %s gives the router %s TLS"+forgotten+"name its entrypoints in a label", from, r.is.name)
+					t.note(r.by[0], false, "only the command of the container %s gives the router %s TLS"+toReplace+"name its entrypoints in a label", from, r.is.name)
 				case rival == nil && !t.redirected(r.is):
 					t.note(r.by[0], false, "the router %s %s, since it has no label for TLS and names no entrypoint; for HTTPS, add tls=true or entrypoints=web,websecure", r.is.name, t.withoutTLS())
 					continue

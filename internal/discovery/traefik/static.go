@@ -18,12 +18,12 @@ type Static struct {
 	From        string       `json:"from"`                  // Traefik's container
 	Hides       bool         `json:"hides,omitempty"`       // containers without traefik.enable=true
 	Entrypoints []Entrypoint `json:"entrypoints,omitempty"` // sorted
+	Constraints string       `json:"constraints,omitempty"` // on the labels of the containers that get routes
 	// Excludes says why a container gets no route from Traefik; see [Static.For].
 	Excludes string `json:"excludes,omitempty"`
 
-	Unknown     string   `json:"-"` // why the configuration cannot be read; empty: it was
-	Others      []string `json:"-"` // further containers of Traefik on the host, which do not count
-	constraints string
+	Unknown string   `json:"-"` // why the configuration cannot be read; empty: it was
+	Others  []string `json:"-"` // further containers of Traefik on the host, which do not count
 }
 
 // Entrypoint is what Traefik does to all routers on one of its ports.
@@ -42,8 +42,16 @@ func (e Entrypoint) protects() bool {
 	return len(e.Middlewares) > 0 || e.TLSOptions != "" || e.Bound != ""
 }
 
-// forgotten joins what only Traefik's container says and what to do about it, in a note.
-const forgotten = "; once that container is gone, this ends with the agent's next start, so "
+// matters reports whether the entrypoint does anything to its routers.
+func (e Entrypoint) matters() bool { return e.protects() || e.TLS || e.Redirects || e.Default }
+
+// toReplace joins what only Traefik's container says and what to do about it, in a note.
+const toReplace = "; to do without that container's settings, "
+
+const forgotten = toReplace
+
+// lift ends the advice about a setting that closes a route whatever the configuration says.
+const lift = "start the agent with --ignore-traefik"
 
 // maxEntrypoints bounds a [Static].
 const maxEntrypoints = 32
@@ -68,7 +76,7 @@ func ReadStatic(container string, args, env []string, isTraefik, hasFile bool) *
 		return s
 	}
 	exposed, err := strconv.ParseBool(options["providers.docker.exposedbydefault"])
-	s.Hides, s.constraints = err == nil && !exposed, options["providers.docker.constraints"]
+	s.Hides, s.Constraints = err == nil && !exposed, options["providers.docker.constraints"]
 	for _, key := range slices.Sorted(maps.Keys(options)) {
 		if parts := strings.SplitN(key, ".", 3); len(parts) == 3 && parts[0] == "entrypoints" {
 			s.setOption(parts[1], parts[2], options[key])
@@ -137,25 +145,22 @@ func (s *Static) setOption(name, key, value string) {
 
 var oneLabel = regexp.MustCompile("^\\s*Label\\(\\s*[`\"]([^`\"]*)[`\"]\\s*,\\s*[`\"]([^`\"]*)[`\"]\\s*\\)\\s*$")
 
-// For returns what a container with these labels must take to the balancers; nil: nothing.
+// For returns what a container with these labels must take to the balancers; nil if s is.
 func (s *Static) For(labels map[string]string) *Static {
 	if s == nil {
 		return nil
 	}
-	own := Static{From: s.From, Hides: s.Hides, Entrypoints: s.Entrypoints}
+	own := Static{From: s.From, Hides: s.Hides, Entrypoints: s.Entrypoints, Constraints: s.Constraints}
 	// An entrypoint without settings only shows that the protection of another one is not meant for its frontend.
 	if !slices.ContainsFunc(s.Entrypoints, Entrypoint.protects) || len(s.Entrypoints) > maxEntrypoints {
-		own.Entrypoints = slices.DeleteFunc(slices.Clone(s.Entrypoints), func(e Entrypoint) bool { return !e.protects() && !e.TLS && !e.Redirects && !e.Default })
+		own.Entrypoints = slices.DeleteFunc(slices.Clone(s.Entrypoints), func(e Entrypoint) bool { return !e.matters() })
 	}
-	switch m := oneLabel.FindStringSubmatch(s.constraints); {
-	case s.constraints == "":
+	switch m := oneLabel.FindStringSubmatch(s.Constraints); {
+	case s.Constraints == "":
 	case m == nil:
 		own.Excludes = "it has constraints other than one Label(), which Tandem cannot read"
 	case labels[m[1]] != m[2]:
 		own.Excludes = "its constraints ask for the label " + m[1] + "=" + m[2]
-	}
-	if !own.Hides && own.Excludes == "" && len(own.Entrypoints) == 0 {
-		return nil
 	}
 	return &own
 }
@@ -210,13 +215,13 @@ func (t *translator) staticOn(r *defined[router], f *settings.Routes) (sum Entry
 func (t *translator) middlewaresOf(p *placement) ([]string, error) {
 	static, from := t.staticOn(p.defined, p.frontend)
 	if static.TLSOptions != "" && !p.is.tls {
-		return nil, fmt.Errorf("the container %s gives its entrypoint the TLS options %s, which may ask for a client certificate; set that in [frontend.tls], and remove that container", from, static.TLSOptions)
+		return nil, fmt.Errorf("the container %s gives its entrypoint the TLS options %s, which may ask for a client certificate; set that in [frontend.tls], and %s", from, static.TLSOptions, lift)
 	}
 	configured := p.frontend.Labels.Middlewares
 	all := withMissing(configured, static.Middlewares)
 	for _, name := range all[len(configured):] {
 		for _, c := range p.by {
-			t.note(c, false, "only the command of the container %s gives it the middleware %s"+forgotten+"add the middleware to label_middlewares of the frontend %s", from, name, p.frontend.Frontend)
+			t.note(c, false, "only the command of the container %s gives it the middleware %s"+toReplace+"add the middleware to label_middlewares of the frontend %s", from, name, p.frontend.Frontend)
 		}
 	}
 	return append(all, p.is.middlewares...), nil

@@ -111,7 +111,6 @@ func (p transport) toService(f *nft.IP, t nft.Tuple) nft.Part {
 	return nft.In(p.services+f.Name, t.Server, t.ServerPort)
 }
 
-
 func slotsOf(service int, f *nft.IP) string { return fmt.Sprintf("slots%d_%s", service, f.Name) }
 
 func addrPortKey(a netip.AddrPort) []byte { return nft.Key(a.Addr().AsSlice(), nft.Port(a.Port())) }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/netip"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -37,14 +38,19 @@ type Set struct {
 	grace time.Duration
 	due   chan struct{} // there are members to ask
 
-	mu      sync.Mutex                     // protects what follows
-	known   map[string]*traefik.Definition // by hash
-	failed  map[labelSource]labelFailure
-	missing []labelSource // to be asked
-	from    []traefik.Container
-	start   *ipc.ControlStart // with from, the input of result
-	result  *traefik.Result
-	notes   []traefik.Note // of the result, and about members that are not in it
+	mu        sync.Mutex                     // protects what follows
+	known     map[string]*traefik.Definition // by hash
+	failed    map[labelSource]labelFailure
+	missing   []labelSource // to be asked
+	from      []traefik.Container
+	start     *ipc.ControlStart   // with from, the input of result
+	completed []traefik.Container // from, with what memory adds
+	result    *traefik.Result
+	notes     []traefik.Note // of the result, and about members that are not in it
+
+	memory traefik.Memory
+	file   *os.File // keeps memory for the next run; nil: there is none
+	stored []byte   // its contents
 }
 
 // labelSource is a member with the hash that it announces.
@@ -57,7 +63,8 @@ type labelFailure struct {
 
 // New returns an empty set, which must be run. The labels of an agent that has failed count for the time grace.
 func New(log *slog.Logger, grace time.Duration) *Set {
-	return &Set{log: log, grace: grace, due: make(chan struct{}, 1), result: new(traefik.Result)}
+	memory := traefik.Memory{}
+	return &Set{log: log, grace: grace, due: make(chan struct{}, 1), result: new(traefik.Result), memory: memory, stored: memory.Encode()}
 }
 
 // Update translates the labels of the members, as far as they are known. It returns the result, and the members that
@@ -67,6 +74,7 @@ func (l *Set) Update(start *ipc.ControlStart, members []membership.Member, now t
 	defer l.mu.Unlock()
 	var (
 		from    []traefik.Container
+		owners  []membership.Member // of each of from
 		serving []membership.Member
 		notes   []traefik.Note
 	)
@@ -89,9 +97,7 @@ func (l *Set) Update(start *ipc.ControlStart, members []membership.Member, now t
 			if pool := configuredPool(start.Pools, m); pool != "" && labels.UsesMiddlewares() {
 				notes = append(notes, traefik.Note{Container: m.Name, Text: "it also joins the pool " + pool + ", where requests pass none of its middlewares"})
 			}
-			if labels.Exposed(start.Labels) {
-				serving = append(serving, inServices(m, labels))
-			}
+			owners = append(owners, m)
 		case asked:
 			failed[source] = failure
 			notes = append(notes, traefik.NewNote(m.Name, "they could not be fetched: "+failure.err.Error(), true))
@@ -109,7 +115,13 @@ func (l *Set) Update(start *ipc.ControlStart, members []membership.Member, now t
 		}
 	}
 	if start != l.start || !slices.Equal(from, l.from) {
-		l.start, l.from, l.result = start, from, new(traefik.Translate(start.Labels, start.Routes, from))
+		l.start, l.from, l.completed = start, from, l.recall(from)
+		l.result = new(traefik.Translate(start.Labels, start.Routes, l.completed))
+	}
+	for i, c := range l.completed {
+		if c.Exposed(start.Labels) {
+			serving = append(serving, inServices(owners[i], c.Definition))
+		}
 	}
 	l.setNotes(append(notes, l.result.Notes...))
 	return &l.result.Labelled, serving

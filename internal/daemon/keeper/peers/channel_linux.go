@@ -86,7 +86,7 @@ type Channel struct {
 	log      *slog.Logger
 	timeouts timeouts
 
-	strangerTLS connlimit.Rate
+	strangerTLS  connlimit.Rate
 	turnedAwayIn atomic.Int64 // the minute in which a refused host was last logged
 
 	mu    sync.Mutex // protects what follows

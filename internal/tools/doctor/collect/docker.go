@@ -58,7 +58,7 @@ func DockerFindings(ctx context.Context, socket, advertise string) []doctor.Find
 // staticFindings describe what Traefik's own configuration does for the containers, which their labels do not show.
 func staticFindings(s *traefik.Static) (found []doctor.Finding) {
 	if s == nil || s.Unknown != "" {
-		what := "No container of Traefik is on this host, so its own configuration is not known."
+		what := "No container of Traefik is on this host, so this check does not know its own configuration."
 		if s != nil {
 			what = fmt.Sprintf("The configuration of Traefik in the container %s is not known, since %s.", s.From, s.Unknown)
 		}
@@ -71,7 +71,7 @@ func staticFindings(s *traefik.Static) (found []doctor.Finding) {
 	add := func(fix, format string, args ...any) {
 		found = append(found, doctor.Finding{
 			ID: "traefik-static", Level: doctor.Warning, What: fmt.Sprintf("In the container %s, ", s.From) + fmt.Sprintf(format, args...), Fix: fix,
-			Why: "Balancers follow that only while the container exists, even if it is stopped.",
+			Why: "Balancers follow that, also after the container is removed, until the agent runs with --ignore-traefik.",
 		})
 	}
 	if len(s.Others) > 0 {
