@@ -16,8 +16,6 @@ import (
 	"github.com/go-crypt/crypt/algorithm/shacrypt"
 	"github.com/go-crypt/x/yescrypt"
 	"golang.org/x/crypto/bcrypt"
-
-	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 )
 
 // Bounds for the cost of one comparison: some seconds.
@@ -27,8 +25,16 @@ const (
 	maxLength = 512       // bytes of a password, as in crypt(3)
 )
 
-// knownMethod matches the beginning of the hashes that this package knows.
-var knownMethod = lazyregexp.New(`^\$(2[aby]|[156y]|apr1)\$`)
+// lastPart is the length of a hash's last part, for each method that this package knows. That of bcrypt includes the salt.
+var lastPart = map[string]int{"1": 22, "apr1": 22, "2a": 53, "2b": 53, "2y": 53, "5": 43, "6": 86, "y": 43}
+
+// methodOf returns the word between the first two dollar signs of a hash, or "".
+func methodOf(hash string) string {
+	if w := strings.SplitN(hash, "$", 3); len(w) == 3 && w[0] == "" {
+		return w[1]
+	}
+	return ""
+}
 
 // Problem says why a text is not a hash that passwords can be compared with. It returns "" if it is one.
 // It computes no hash.
@@ -40,7 +46,7 @@ func Problem(hash string) string {
 	rounds, _, _ = strings.Cut(rounds, "$")
 	n, _ := strconv.Atoi(rounds)
 	switch {
-	case !known && knownMethod().MatchString(hash):
+	case !known && lastPart[methodOf(hash)] > 0:
 		return "the hash is cut off or damaged"
 	case !known:
 		return "it is not a hash made by bcrypt ($2y$), SHA-512 ($6$), SHA-256 ($5$), yescrypt ($y$) or MD5 ($apr1$, $1$)"
@@ -53,12 +59,9 @@ func Problem(hash string) string {
 // Damage says why no password can fit a hash that has no [Problem], as when it was cut off while it was copied. It returns
 // "" if the hash is whole.
 func Damage(hash string) string {
-	method, _, _ := strings.Cut(strings.TrimPrefix(hash, "$"), "$")
-	want := map[string]int{"1": 22, "apr1": 22, "5": 43, "6": 86, "y": 43}[method]
-	if want == 0 {
-		want = 53 // bcrypt, whose last part includes the salt
-	}
+	want := lastPart[methodOf(hash)]
 	switch sum := hash[strings.LastIndexByte(hash, '$')+1:]; {
+	case want == 0: // an old variant of bcrypt
 	case len(sum) < want:
 		return fmt.Sprintf("it is cut off, since its last part has %d characters instead of %d", len(sum), want)
 	case len(sum) > want:
