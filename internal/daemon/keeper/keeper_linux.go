@@ -395,7 +395,7 @@ func (k *Keeper) runLoop(ctx context.Context, force <-chan struct{}, startJobs f
 	})
 	k.log.Info("balancer started", "node", l.node.name, "pid", os.Getpid())
 	if !l.peers.Secured() {
-		k.log.Warn("adverts are not authenticated: anybody who reaches their port can move the VIP; set balancer_key_file", "port", k.cfg.Cluster.AdvertPort)
+		k.log.Warn("adverts are not authenticated: any host in this host's subnets can move the VIP; set balancer_key_file", "port", k.cfg.Cluster.AdvertPort)
 	}
 	return g.Wait()
 }

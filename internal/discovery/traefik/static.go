@@ -48,8 +48,6 @@ func (e Entrypoint) matters() bool { return e.protects() || e.TLS || e.Redirects
 // toReplace joins what only Traefik's container says and what to do about it, in a note.
 const toReplace = "; to do without that container's settings, "
 
-const forgotten = toReplace
-
 // lift ends the advice about a setting that closes a route whatever the configuration says.
 const lift = "start the agent with --ignore-traefik"
 

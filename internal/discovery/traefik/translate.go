@@ -118,7 +118,7 @@ func translateFor(cfg settings.Labels, frontends []settings.Routes, containers [
 		switch {
 		case c.Disabled:
 		case !c.Exposed(cfg) && cfg.ExposedByDefault:
-			t.note(&c, false, "its labels are ignored, since it lacks traefik.enable=true and the container %s asks for that"+forgotten+"set labels.exposed_by_default = false", c.Static.From)
+			t.note(&c, false, "its labels are ignored, since it lacks traefik.enable=true and the container %s asks for that"+toReplace+"set labels.exposed_by_default = false", c.Static.From)
 		case !c.Exposed(cfg):
 			t.note(&c, false, "its labels are ignored, since it lacks traefik.enable=true")
 		default:
@@ -133,7 +133,7 @@ func translateFor(cfg settings.Labels, frontends []settings.Routes, containers [
 		if c.unreadable != "" {
 			t.closed[c] = c.unreadable
 		} else if c.Static != nil && c.Static.Excludes != "" && len(c.routers) > 0 {
-			t.closed[c] = fmt.Sprintf("the container %s may give it none, since %s; give traefik.enable=false to those that must have none, and remove that container", c.Static.From, c.Static.Excludes)
+			t.closed[c] = fmt.Sprintf("the container %s may give it none, since %s; give traefik.enable=false to those that must have none, and %s", c.Static.From, c.Static.Excludes, lift)
 		}
 		if len(c.routers)+len(c.middlewares) == 0 && c.unreadable == "" {
 			t.note(c, false, "it has no router of its own")

@@ -93,6 +93,12 @@ func (p *applyPair) ready() string {
 	p.t.Helper()
 	p.boot(balancers...)
 	p.untilServedBy("web1")
+	p.untilSelfTested()
+	return p.untilOwnedBy("")
+}
+
+func (p *applyPair) untilSelfTested() {
+	p.t.Helper()
 	p.until("both have tested the way to the other", func() (bool, string) {
 		for _, lb := range balancers {
 			if st, err := p.status(lb); err != nil || len(st.Groups) == 0 || len(st.Groups[0].SelfTests) == 0 {
@@ -101,7 +107,6 @@ func (p *applyPair) ready() string {
 		}
 		return true, ""
 	})
-	return p.untilOwnedBy("")
 }
 
 // run runs a command that must succeed, and say this.

@@ -91,7 +91,7 @@ pool = "@stats"
 		p.put(p.file(lb), p.conf)
 	}
 	p.boot(balancers...)
-	p.untilLinked(p.untilOwnedBy(""))
+	p.untilSelfTested()
 	p.put(p.file("lb1"), p.conf+plainWeb(81)+"[[frontend.rule]]\npath_prefix = [\"/private-path\"]\nstatus = 404\n")
 	p.run("lb1", "is in effect on lb1, lb2", "apply")
 
