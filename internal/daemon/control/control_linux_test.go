@@ -70,8 +70,8 @@ func TestDescriptorsOfTheKeeperAreTakenForWhatTheyAre(t *testing.T) {
 	for kinds, want := range map[string]struct{ page, state, refused bool }{
 		"u":       {},
 		"ut":      {page: true},
-		"ufffff":  {state: true},
-		"uffffft": {page: true, state: true},
+		"uffffff": {state: true},
+		"ufffffft": {page: true, state: true},
 		"f":       {refused: true},
 		"uff":     {refused: true},
 		"uffff":   {refused: true},
@@ -84,7 +84,7 @@ func TestDescriptorsOfTheKeeperAreTakenForWhatTheyAre(t *testing.T) {
 			if err == nil {
 				t.Errorf("%q is taken", kinds)
 			}
-		} else if err != nil || (g.page != nil) != want.page || (g.members != nil) != want.state || want.state && (len(g.timeline) != 2 || g.overrides == nil) {
+		} else if err != nil || (g.page != nil) != want.page || (g.members != nil) != want.state || want.state && (len(g.timeline) != 2 || g.overrides == nil || g.traefik == nil) {
 			t.Errorf("%q: %+v, %v", kinds, g, err)
 		} else {
 			g.close()
