@@ -233,15 +233,7 @@ func (p *proxy) finish() {
 		p.pool.append("backends", quote(strings.Join(append([]string{addr}, words...), " ")), s.from.position)
 	}
 	setDefaultWeight(p.pool, p.from.position)
-	if backups > 1 && !p.enabled("allbackups") {
-		p.pool.set("one_backup", "true", p.from.position)
-	}
-	if i := slices.IndexFunc(p.servers, func(s *server) bool { return s.failsBack }); i >= 0 && backups > 0 {
-		from := p.servers[i].from
-		if len(p.servers)-backups == 1 && (backups == 1 || !p.enabled("allbackups")) {
-			p.pool.set("failback", quote("all"), from.position)
-		}
-	}
+	p.finishBackups(backups)
 	p.finishCheck(checked)
 }
 

@@ -362,6 +362,7 @@ func (b *builder) sorryServer(s, vs *statement, pool *block) {
 		}
 	}
 	addBackend(pool, addr, " backup nocheck", s.position)
+	setSorryFailback(s, vs, pool)
 	b.record(s.position, Taken, "a backup: it gets requests while no other backend is up")
 }
 
