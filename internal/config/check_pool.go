@@ -21,10 +21,7 @@ import (
 func (c *checker) pool(name string, raw *rawPool) Pool {
 	c.name(text{V: name, Set: true, At: raw.Key}, "the pool's name")
 	p := Pool{raw.Pool, raw.Members}
-	p.Name, p.Members.Name, p.CloseOnDown = name, name, raw.CloseOnDown.V
-	if f := raw.Failback.V; f == "all" || f == "never" {
-		p.Failback, p.CloseOnDown = f, true
-	}
+	p.Name, p.Members.Name = name, name
 	p.Hash, p.ErrorPages = c.hash(raw), c.errorPages(raw.ErrorPages)
 	p.SendProxy = map[string]int{"v1": 1, "v2": 2}[raw.SendProxy.V]
 	p.TLS = c.poolTLS(name, &raw.TLS)
@@ -49,6 +46,7 @@ func (c *checker) pool(name string, raw *rawPool) Pool {
 			p.Members.Backends = append(p.Members.Backends, b)
 		}
 	}
+	p.chooseFailback(raw, c.outsideHTTP[name])
 	p.RetryBudget = &settings.RetryBudget{Percent: raw.RetryBudget.V, PerSecond: raw.RetryBudgetFloor.V}
 	if raw.leaves[&raw.RetryDelay] == nil {
 		p.RestartWait = restartWait

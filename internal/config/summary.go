@@ -62,7 +62,9 @@ func (c *Config) Summary() *Summary {
 	slices.Sort(s.Cutting)
 	s.Contents = append(s.Contents, presenceOf("proxy.drain_time", c.Proxy.DrainTimeSet, "set", "left out"))
 	for _, p := range c.Pools {
-		s.Contents = append(s.Contents, presenceOf("pool."+p.Name+".retry_delay", p.RestartWait == 0, "set", "left out"))
+		s.Contents = append(s.Contents, presenceOf("pool."+p.Name+".retry_delay", p.RestartWait == 0, "set", "left out"),
+			presenceOf("pool."+p.Name+".one_backup", p.OneBackup, "true", "false"),
+			presenceOf("pool."+p.Name+".failback", p.Failback == "", `"new"`, strconv.Quote(p.Failback)))
 	}
 	for _, f := range c.Frontends {
 		s.Contents = append(s.Contents,
