@@ -64,7 +64,7 @@ type Backend struct {
 
 	downBecause atomic.Pointer[string] // see BackendConfig.downBecause; nil: its checks decide
 	upElsewhere atomic.Bool            // it is in PeerView.Up of a pool with CloseOnDown
-	lost        bool                   // its connections were closed; guarded by Pool.mu
+	lost        atomic.Bool            // its connections were closed; it changes only under Pool.mu
 
 	// reservations are the requests that count against its maxconn. All loops write it, so it lies far from what each
 	// request reads.

@@ -126,10 +126,9 @@ func (p *Pool) closeLost() {
 		st := b.status.Load()
 		failed := !st.up && !st.checked.IsZero() && !b.spared(st)
 		lost := p.cfg.CloseOnDown && failed || p.replaced(b.address)
-		if lost && !b.lost {
+		if was := b.lost.Swap(lost); lost && !was {
 			p.proxy.engine.closeBackend(b)
 		}
-		b.lost = lost
 	}
 	p.closeLingering()
 }

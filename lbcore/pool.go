@@ -311,6 +311,10 @@ type Lease struct {
 // Backend returns the backend to use.
 func (l *Lease) Backend() *Backend { return l.b }
 
+// Revoked reports whether the holder must stop using the backend, since the pool has closed its own connections to it.
+// See PoolConfig.CloseOnDown and Failback.
+func (l *Lease) Revoked() bool { return l.b.lost.Load() }
+
 // Done ends the lease. err says how the request went. An error that says that the connection was refused
 // makes the backend suspect. Calls after the first do nothing.
 func (l *Lease) Done(err error) {
@@ -410,7 +414,7 @@ func (p *Pool) summary() PoolSnapshot {
 func (p *Pool) totals() PoolSnapshot {
 	v := p.view.Load()
 	s := PoolSnapshot{Name: p.name, Policy: p.cfg.Policy, Check: v.checkKind(), Up: len(v.avail) + len(v.avoided), Waiting: max(0, p.waiting.Load()), OnBackup: v.onBackups, Panic: v.panicMode}
-	s.CloseOnDown, s.Present, s.InMaintenance = p.cfg.CloseOnDown, p.present.id, p.inMaintenance()
+	s.CloseOnDown, s.Failback, s.Present, s.InMaintenance = p.cfg.CloseOnDown, p.cfg.Failback, p.present.id, p.inMaintenance()
 	for i := range p.slots {
 		s.Counters.add(&p.slots[i])
 	}

@@ -84,13 +84,16 @@ func (p *Pool) closeLingering() {
 	}
 	stays := map[string]bool{}
 	for _, b := range p.backends {
-		if !b.lost {
+		if !b.lost.Load() {
 			stays[b.address()] = true
 		}
 	}
 	p.lingering = slices.DeleteFunc(p.lingering, func(b *Backend) bool {
 		if stays[b.address()] {
 			return false
+		}
+		if b.retired.Load() {
+			b.lost.Store(true)
 		}
 		p.proxy.engine.closeBackend(b)
 		return b.retired.Load() // otherwise its own pool may still give it connections

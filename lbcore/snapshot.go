@@ -50,6 +50,7 @@ type PoolSnapshot struct {
 	Outages  Outages
 
 	CloseOnDown bool
+	Failback    Failback
 	Present     string // ID of the backend that has all connections; "": see Failback
 
 	InMaintenance []BackendConfig // the backends in maintenance whose connections CloseOnDown spares

@@ -34,9 +34,12 @@ func (g *group) planLayer4() {
 	var direct *forward.Direct
 	backends := make(map[uint16][]dsr.Backend)
 	if len(g.layer4.services) > 0 {
-		direct = &forward.Direct{Device: g.device(), Services: g.layer4.services, Backends: backends}
+		direct = &forward.Direct{Device: g.device(), Services: g.layer4.services, Backends: map[uint16][]dsr.Backend{}}
 		for _, f := range g.layer4.frontends() {
 			backends[portOf(f)], _ = g.backendsOf(f)
+			// The flows of a backend that the table lacks go to the present server, which resets their connections.
+			f.Backends = slices.DeleteFunc(slices.Clone(f.Backends), func(b ipc.ForwardBackend) bool { return b.Replaced })
+			direct.Backends[portOf(f)], _ = g.backendsOf(f)
 		}
 	}
 	g.forwarding.planner.SetDirect(direct)

@@ -126,9 +126,9 @@ type lease struct{ *lbcore.Lease }
 
 func (l lease) Addr() netip.AddrPort { return l.Backend().Addr() }
 
-// Healthy is true during a drain or maintenance too, so that its flows go on.
+// Healthy is true during a drain or maintenance too, so that its flows go on, unless another backend is to have them all.
 func (l lease) Healthy() bool {
-	return l.Backend().State() != lbcore.StateDown
+	return l.Backend().State() != lbcore.StateDown && !l.Revoked()
 }
 
 // states returns what control shows of the UDP frontends. A flow counts as a connection, and a client's
