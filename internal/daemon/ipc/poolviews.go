@@ -3,6 +3,7 @@ package ipc
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
@@ -14,8 +15,40 @@ type PoolView struct {
 	Present string   `json:"present,omitempty"` // ID of the backend that has all connections
 	Follow  bool     `json:"follow,omitempty"`  // only in [PeerViews]: see lbcore.PeerView
 
-	Servers []string `json:"servers,omitempty"` // the [ServerOf] its backends, up or not; it is not sent to peers
+	Choice Choice `json:"choice,omitzero"` // only between keepers
+
+	// The following fields are not sent to peers.
+
+	Servers  []string `json:"servers,omitempty"`   // the [ServerOf] its backends, up or not
+	Stays    bool     `json:"stays,omitempty"`     // the pool has failback = "never"
+	OnBackup bool     `json:"on_backup,omitempty"` // the present server is a backup
+	Complete bool     `json:"complete,omitempty"`  // no lookup is under way that could add to Servers
 }
+
+// Lacks reports whether the pool is known not to have the server with this ID. An agent's app may join at any time.
+func (v PoolView) Lacks(id string) bool {
+	return v.Complete && ServerOf(id) != "" && !slices.Contains(v.Servers, ServerOf(id))
+}
+
+// SeesUp reports whether the server with this ID has passed its last check.
+func (v PoolView) SeesUp(id string) bool {
+	return slices.ContainsFunc(v.Up, func(up string) bool { return SameServer(up, id) })
+}
+
+// Choice says which server became the present one of a pool with failback = "never", and when. Keepers store it, so its fields
+// are only ever added to.
+type Choice struct {
+	Server string `json:"server"` // the ID of its backend
+	At     int64  `json:"at"`     // in milliseconds since 1970; of two choices, the one with the higher number counts
+}
+
+// Next returns the choice of a server that replaces c. It is newer than c even if the clock is behind.
+func (c Choice) Next(server string, now time.Time) Choice {
+	return Choice{Server: server, At: max(now.UnixMilli(), c.At+1)}
+}
+
+// SameServer reports whether two IDs of backends name one server.
+func SameServer(a, b string) bool { return a == b || ServerOf(a) != "" && ServerOf(a) == ServerOf(b) }
 
 // ServerOf returns the address or socket in the ID of a backend from the file, which is the same however the file spells the
 // server. For an agent's app it returns "".

@@ -107,6 +107,7 @@ func (k *Keeper) build(version string, loops int, level *slog.LevelVar) (err err
 	if err := k.buildProcesses(loops); err != nil {
 		return err
 	}
+	k.restoreChoices()
 	l.connect()
 	k.openTesters()
 	l.reloads = l.newReloader(k.first, version, level)
@@ -342,6 +343,9 @@ func (k *Keeper) startHostJobs(work context.Context, g *errgroup.Group, force <-
 	}
 	g.Go(func() error { k.alarm.Guard(work, k.nudges.File(), l.peers.SendOverdue); return nil })
 	g.Go(func() error { watchAddresses(work, l.groups, &l.node, l.links); return nil })
+	if f := l.poolViews.file; f != nil {
+		g.Go(func() error { f.run(work, k.log); return nil })
+	}
 	g.Go(func() error { l.links.run(work, l.emit); return nil })
 	g.Go(func() error { return k.listenForReloads(work) })
 	g.Go(func() error { return k.listenForLogs(work) })

@@ -13,7 +13,7 @@ import (
 
 func TestWhatAProxyLearnsOfThePeersPools(t *testing.T) {
 	at, up := time.Unix(1000, 0), []string{"b"}
-	v := poolViews{peers: map[peers.ID]peerPools{{Node: "lb2"}: {map[string]ipc.PoolView{"db": {Up: up, Present: "b"}}, at}}}
+	v := poolViews{peers: map[peers.ID]peerPools{{Node: "lb2"}: {pools: map[string]ipc.PoolView{"db": {Up: up, Present: "b"}}, at: at}}}
 	v.setOwn(map[string]ipc.PoolView{"db": {Present: "a"}})
 	v.setOwn(map[string]ipc.PoolView{"db": {}}) // a restarted proxy
 	for name, tc := range map[string]struct {

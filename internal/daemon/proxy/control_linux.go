@@ -229,7 +229,7 @@ func (p *Process) sendState() (began time.Time) {
 	for i := range brief.Forwards {
 		brief.Forwards[i].Complete = complete
 	}
-	brief.Views = p.poolViews(summary)
+	brief.Views = p.poolViews(summary, complete)
 	p.sendKeeper(brief)
 	p.sendControl(s)
 	return began

@@ -10,10 +10,14 @@ import (
 )
 
 // poolViews returns what other proxies must know of the pools that end connections. Nobody may follow a pool that a reload has
-// only prepared. p.reporting is held.
-func (p *Process) poolViews(summary lbcore.Snapshot) map[string]ipc.PoolView {
+// only prepared. complete says that the proxy has the whole lists of backends. p.reporting is held.
+func (p *Process) poolViews(summary lbcore.Snapshot, complete bool) map[string]ipc.PoolView {
 	views := p.allPoolViews(summary)
 	maps.DeleteFunc(views, func(name string, _ ipc.PoolView) bool { return p.preparedPools[name] })
+	for name, view := range views {
+		view.Complete = complete
+		views[name] = view
+	}
 	return views
 }
 
@@ -24,7 +28,7 @@ func (p *Process) allPoolViews(summary lbcore.Snapshot) map[string]ipc.PoolView 
 		if !pool.CloseOnDown {
 			continue
 		}
-		v := ipc.PoolView{Present: pool.Present}
+		v := ipc.PoolView{Present: pool.Present, Stays: pool.Failback == lbcore.FailbackNever, OnBackup: pool.OnBackup}
 		for b := range p.backendsOf(pool.Name) {
 			if b.State != lbcore.StateDown && b.State != lbcore.StateMaint && b.Reason == "" {
 				v.Up = append(v.Up, b.ID)

@@ -3,8 +3,10 @@ package e2e
 import (
 	"fmt"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/lab"
@@ -219,5 +221,106 @@ func TestThePresentServerStays(t *testing.T) {
 	s.run("lb1", "ready", "echo/"+present+":7000")
 	for _, lb := range balancers {
 		s.untilPresent(lb, "192.168.42.21", 2)
+	}
+}
+
+// With default settings, a pool of one server and two backups never has sessions with two of them.
+func TestOneWriterByDefault(t *testing.T) {
+	for mode, networks := range map[string][]string{"tcp": {"tcp"}, "udp": {"udp"}, "nat": {"tcp", "udp"}, "forward": {"tcp"}} {
+		t.Run(mode, func(t *testing.T) {
+			s := newSite(t)
+			conf := translationConf("", "", `backends = ["192.168.42.21:7000", "192.168.42.22:7000 backup", "192.168.42.23:7000 backup"]`)
+			s.conf = strings.NewReplacer(`"nat"`, `"`+mode+`"`, `":7"`, `":7000"`).Replace(conf)
+			serve := func(host string) {
+				if mode == "forward" {
+					s.netSysctl(host, "ipv4/conf/all/arp_ignore", "1")
+					s.netSysctl(host, "ipv4/conf/all/arp_announce", "2")
+					s.ip(host, "address add "+vip.String()+"/32 dev lo")
+				}
+				s.serveWho(host)
+			}
+			dial := func(network string) *whoClient {
+				conn, err := s.client.Dial(t.Context(), network, netip.AddrPortFrom(vip, 7000))
+				s.must(err)
+				t.Cleanup(func() { conn.Close() })
+				return &whoClient{Conn: conn}
+			}
+			serve("web2")
+			s.startLB("lb1")
+			s.untilOwnedBy("lb1")
+			s.untilPresent("lb1", "192.168.42.22", 1)
+			serve("web3")
+			s.untilPresent("lb1", "192.168.42.22", 2)
+			var sessions []*whoClient
+			for _, network := range networks {
+				for range 6 {
+					c := dial(network)
+					if by, _, err := c.ask(patience); by != "web2" {
+						t.Fatalf("%q answers over %s, and not the first backup: %v", by, network, err)
+					}
+					sessions = append(sessions, c)
+				}
+			}
+
+			serve("web1")
+			s.untilPresent("lb1", "192.168.42.21", 3)
+			for _, c := range sessions {
+				s.until("a session leaves the backup", func() (bool, string) { by, _, _ := c.ask(patience); return by != "web2", by })
+			}
+			if by, _, err := dial(networks[0]).ask(patience); by != "web1" {
+				t.Errorf("%q answers a new session: %v", by, err)
+			}
+		})
+	}
+}
+
+// With failback = "never", the choice of the backup outlives a restart of both balancers, even if only one knew it.
+func TestThePresentServerOutlivesARestartOfBothBalancers(t *testing.T) {
+	for _, first := range balancers {
+		t.Run(first+" starts first", func(t *testing.T) {
+			s := newSite(t)
+			conf := translationConf("", "", "backends = ['192.168.42.21:7000', '192.168.42.22:7000 backup']\nfailback = 'never'")
+			s.conf = strings.Replace(conf, `"nat"`, `"tcp"`, 1)
+			const stale, present = "192.168.42.21", "192.168.42.22"
+			state := map[string]string{"lb1": t.TempDir(), "lb2": t.TempDir()}
+			start := func(lb string) {
+				s.env = append(os.Environ(), "STATE_DIRECTORY="+state[lb]) // as systemd does
+				s.startLB(lb)
+			}
+			stop := func(lb string) {
+				s.signal(lb, syscall.SIGTERM)
+				s.must(s.ended(lb))
+			}
+			untilStored := func(lb, server string) {
+				s.until(lb+" has stored "+server, func() (bool, string) {
+					data, err := os.ReadFile(filepath.Join(state[lb], "present-servers"))
+					return strings.Contains(string(data), server), fmt.Sprint(string(data), err)
+				})
+			}
+			s.serveWho("web1")
+			s.serveWho("web2")
+			start("lb1")
+			s.untilOwnedBy("lb1")
+			start("lb2")
+			untilStored("lb2", stale)
+			stop("lb2")
+			s.must(s.hosts["lb1"].CutLink(s.hosts["web1"]))
+			s.untilPresent("lb1", present, 1)
+			s.must(s.hosts["lb1"].HealLink(s.hosts["web1"]))
+			s.untilPresent("lb1", present, 2)
+			stop("lb1")
+
+			start(first)
+			s.untilOwnedBy(first)
+			s.untilPresent(first, map[string]string{"lb1": present, "lb2": stale}[first], 2)
+			start(other(first))
+			for _, lb := range balancers {
+				s.untilPresent(lb, present, 2)
+				untilStored(lb, present)
+			}
+			if by, err := s.askWho(7); by != "web2" {
+				t.Errorf("%q answers: %v", by, err)
+			}
+		})
 	}
 }
