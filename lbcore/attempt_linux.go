@@ -57,8 +57,11 @@ func (x *exchange) waitedForRestart() bool {
 	return x.pausedFor > 0 || x.pause != nil || x.signInPaused
 }
 
-// outlivesClient reports whether the request must reach a backend even if its client leaves, as a webhook must.
-func (x *exchange) outlivesClient() bool { return !x.raw && !x.repeatable() && !x.waitedForRestart() }
+// outlivesClient reports whether the request must reach a backend even if its client leaves, as a webhook must. The
+// client of an idempotent request without a body sends it again if it matters.
+func (x *exchange) outlivesClient() bool {
+	return !x.raw && (x.effect == anyEffect || x.hasBody) && !x.waitedForRestart()
+}
 
 func (x *exchange) abandoned() bool {
 	if !x.c.eof || x.raw || x.outlivesClient() {
@@ -159,7 +162,17 @@ func (x *exchange) attach(u *upstream) {
 }
 
 // repeatable reports whether the request may be sent again although a backend may have received it.
-func (x *exchange) repeatable() bool { return x.idempotent && !x.hasBody }
+func (x *exchange) repeatable() bool { return x.effect == onlyReads && !x.hasBody }
+
+// closedBeforeRequest reports whether a backend that has ended a kept connection in order did so before the request
+// arrived. The end of its stream acknowledges all that it had received by then. A reset proves nothing of the kind.
+func (x *exchange) closedBeforeRequest() bool {
+	u := x.up
+	if !u.reused || u.stream != nil || u.b.socket != "" || !x.replayable {
+		return false
+	}
+	return loop.Unacknowledged(int(u.fd)) >= x.toBackend.written
+}
 
 // userTimeout returns how long sent bytes may stay unacknowledged (TCP_USER_TIMEOUT). It outlasts the pool's timeouts,
 // since the kernel would give the connection up without telling the backend.
@@ -169,7 +182,7 @@ func (x *exchange) userTimeout() time.Duration {
 }
 
 // idleConn returns an idle connection to b, or nil. A retry gets a new connection, since all idle ones may have failed
-// together. So does a request that could not be repeated if the idle connection turns out to be closing.
+// together. So does a request that could not be repeated if the idle connection is closing, or may be about to.
 func (x *exchange) idleConn(b *Backend) *upstream {
 	if x.isRetry() || x.raw || x.pool.cfg.SendProxy != 0 {
 		return nil
@@ -189,10 +202,13 @@ func (x *exchange) idleConn(b *Backend) *upstream {
 			u.close()
 			continue
 		}
+		if u != nil && !x.repeatable() && u.mayCloseSoon() {
+			return nil // the others have been idle for even longer
+		}
 		if u == nil || x.repeatable() || u.quiet() {
 			return u
 		}
-		u.close()
+		u.closedWhileIdle()
 	}
 }
 

@@ -363,6 +363,14 @@ func (c *client) discard() bool {
 	return ok
 }
 
+// guard is called before the client gets bytes whose end is marked only by the end of the connection: see loop.Loop.Guard.
+// A stream of HTTP/2 or 3 has a mark of its own.
+func (c *client) guard() {
+	if c.via.stream == nil {
+		c.w.Guard(int(c.fd))
+	}
+}
+
 // resetNow closes the connection with a reset.
 func (c *client) resetNow() {
 	c.w.Reset(int(c.fd))
@@ -405,7 +413,7 @@ func (c *client) close() {
 	if c.token != 0 {
 		c.w.Close(c.token)
 	} else {
-		loop.Close(int(c.fd))
+		c.w.CloseUnregistered(int(c.fd))
 	}
 	delete(c.w.usualKeepalives, c)
 	c.count().current.Add(-1)

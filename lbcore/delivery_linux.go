@@ -159,7 +159,7 @@ const (
 func (c *client) resetAfterDelivery(timeout time.Duration) {
 	c.dropExchange()
 	c.phase = phaseCut
-	loop.Reset(int(c.fd)) // whatever closes it from now on
+	c.w.ResetLater(int(c.fd)) // whatever closes it from now on
 	(&pendingReset{c, c.w.Now(), timeout}).Expired()
 }
 

@@ -44,9 +44,10 @@ type requestState struct {
 	source     netip.Addr    // invalid if no limit needs it
 
 	// Facts about the request that are still needed when its head's bytes are gone.
-	headOnly, idempotent, wantsKeepAlive bool
-	schemeNamed, namedHTTPS              bool // by a trusted proxy: see readScheme
-	minor                                int
+	effect                   effect
+	headOnly, wantsKeepAlive bool
+	schemeNamed, namedHTTPS  bool // by a trusted proxy: see readScheme
+	minor                    int
 
 	// To the backend. While replayable is true, toBackend.out has everything that was taken from the client so
 	// far.

@@ -24,6 +24,8 @@ var clientKinds = []clientKind{
 	{name: "POST", method: "POST", body: "order"},
 	{name: "empty POST", method: "POST"},
 	{name: "PUT", method: "PUT", body: "order"},
+	{name: "empty PUT", method: "PUT"},
+	{name: "DELETE", method: "DELETE"},
 	{name: "TCP", method: "GET", tcp: true},
 }
 

@@ -38,7 +38,7 @@ var ruleMutants = []mutant{
 }
 
 const exchangeTests = "^Test(EachFailureWithEachClient|APOSTThatHas|TheQueue|BackendThatDies|POSTIsNotSentInto|" +
-	"AStickyRequestWaits|EarlyAnswerIsPassedOn)"
+	"AWrite|AStickyRequestWaits|EarlyAnswerIsPassedOn)"
 
 // The tests on real sockets must notice these.
 var exchangeMutants = []mutant{
@@ -52,6 +52,11 @@ var exchangeMutants = []mutant{
 	{"a POST that has queued gives up its place early", "exchange_linux.go", "x.leftInQueue || x.queued", "x.queued"},
 	{"a retry sends only the rest of its request", "attempt_linux.go", "x.toBackend.written = 0", ""},
 	{"a PUT with a body is repeated", "attempt_linux.go", " && !x.hasBody", ""},
+	{"a DELETE is repeated", "attempt_linux.go", "x.effect == onlyReads", "x.effect != anyEffect"},
+	{"a write is repeated after its app has read it and closed", "attempt_linux.go", ">= x.toBackend.written", ">= 0"},
+	{"a write fails although its connection had ended before it", "response_linux.go", "errno == 0 && x.closedBeforeRequest()", "false"},
+	{"a write takes a kept connection that is about to close", "attempt_linux.go", "&& u.mayCloseSoon()", "&& false"},
+	{"writes avoid kept connections for ever", "upstream_linux.go", "u.slot().conns.closesAfter = 0", ""},
 	{"a POST takes a kept connection that has closed", "attempt_linux.go", "|| u.quiet()", "|| true"},
 	{"an abandoned POST keeps its place", "attempt_linux.go", "got.b.unreserve()", ""},
 	{"a new request passes the queue", "attempt_linux.go", "x.pool.pool.waiting.Load() > 0", "false"},

@@ -22,7 +22,7 @@ func (x *exchange) begin(buf []byte, n int) {
 	x.headDoneAt = x.w.Now()
 	r := &x.req
 	x.minor, x.wantsKeepAlive = r.Minor, r.KeepAlive && x.c.via.stream == nil
-	x.headOnly, x.idempotent = classify(r.Method)
+	x.headOnly, x.effect = classify(r.Method)
 	x.upgrade = append(x.upgrade[:0], r.Upgrade...)
 	x.hasBody = r.Body.Kind == http1.Chunked || r.Body.Length > 0
 	x.toBackend.framing = r.Body.Kind
@@ -74,16 +74,28 @@ func (x *exchange) countInvalid(err *http1.Error) {
 	x.logRefusal(err.Status, err.Reason, err.Flaw)
 }
 
-// classify reports whether responses to a method have no body, and whether the method is idempotent (RFC 9110,
-// 9.2.2).
-func classify(method []byte) (headOnly, idempotent bool) {
+// effect is what a request's method does at the app (RFC 9110, 9.2).
+type effect uint8
+
+const (
+	anyEffect effect = iota
+	// overwrites is the effect of an idempotent method that writes. It may run twice in a row, but a copy that runs late
+	// destroys what the client has written since.
+	overwrites
+	onlyReads
+)
+
+// classify reports whether responses to a method have no body, and what the method does.
+func classify(method []byte) (headOnly bool, _ effect) {
 	switch string(method) {
 	case "HEAD":
-		return true, true
-	case "GET", "OPTIONS", "TRACE", "PUT", "DELETE":
-		return false, true
+		return true, onlyReads
+	case "GET", "OPTIONS", "TRACE":
+		return false, onlyReads
+	case "PUT", "DELETE":
+		return false, overwrites
 	}
-	return false, false
+	return false, anyEffect
 }
 
 // addedFieldsSize is the room for fields that a head gains on its way to the backend.

@@ -234,6 +234,7 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 		x.toClient.body.KeepTrailers()
 		if framing.Kind == http1.UntilClose {
 			x.keepAlive = false
+			x.c.guard()
 		}
 	}
 	return out
@@ -260,6 +261,9 @@ func (x *exchange) upstreamClosed(errno syscall.Errno) {
 	}
 	switch {
 	case !x.gotResponseByte:
+		if errno == 0 && x.closedBeforeRequest() {
+			x.requestSent = false
+		}
 		x.failed(connClosed, err)
 	case !x.responseStarted:
 		x.failed(malformed, err)

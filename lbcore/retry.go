@@ -47,8 +47,8 @@ func decideRetry(f failure, r *retryState, b backendFacts, cfg *PoolConfig) retr
 		d.status = 504
 	}
 
-	// A request that a backend may have received is repeated only if that is harmless, and only once: a request that kills
-	// its backend must not kill the next ones.
+	// A request that a backend may have received is repeated only if it just reads, since the first attempt may still run
+	// later. It is repeated only once: a request that kills its backend must not kill the next ones.
 	safe := f.unaccepted() || !f.sent || f.repeatable && !r.resent
 	final := f.kind == malformed || f.kind == serverTimeout || *cfg.Retries == 0
 	if final || !safe || !f.replayable {
@@ -253,7 +253,7 @@ type failure struct {
 	reused      bool // the connection had served a request before, so the backend may have closed it just then
 	streamReset bool // the backend has reset this request alone, and keeps the connection
 
-	repeatable bool // the method is idempotent (RFC 9110, 9.2.2), and there is no body
+	repeatable bool // the method only reads (RFC 9110, 9.2.1), and there is no body
 	replayable bool // all bytes that were taken from the client are still at hand
 	pinned     bool // the client would lose its session at another backend
 	tcp        bool // it is a TCP session, and no HTTP request

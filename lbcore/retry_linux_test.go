@@ -127,7 +127,8 @@ func TestBackendThatDies(t *testing.T) {
 		{"closes before answering POST", afterHead(shut), post(0), 0, 502},
 		{"resets before answering POST", afterHead(die), post(5), 0, 502},
 		{"closes before answering PUT with body", afterHead(shut), strings.Replace(post(5), "POST", "PUT", 1), 0, 502},
-		{"closes before answering DELETE", afterHead(shut), strings.Replace(get, "GET", "DELETE", 1), 0, 200},
+		{"closes before answering DELETE", afterHead(shut), strings.Replace(get, "GET", "DELETE", 1), 0, 502},
+		{"closes before answering POST with a key", afterHead(shut), strings.Replace(post(0), "\r\n", "\r\nIdempotency-Key: 1\r\n", 1), 0, 502},
 		{"closes in the head", afterHead(func(c *rawConn) { c.send("HTTP/1.1 2") }), get, 0, 502},
 		{"resets on a kept connection, GET", first(die), get, 2, 200},
 		{"closes on a kept connection, POST", first(shut), post(0), 2, 502},
@@ -198,7 +199,7 @@ func TestClosedKeptConnectionIsReplaced(t *testing.T) {
 			for i := range 200 {
 				r := get
 				if i%2 == 1 {
-					r = "DELETE / HTTP/1.1\r\nHost: x\r\n\r\n"
+					r = "OPTIONS / HTTP/1.1\r\nHost: x\r\n\r\n"
 				}
 				c.send(r)
 				resp, err := readResponse(c)

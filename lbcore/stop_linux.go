@@ -31,13 +31,13 @@ func (w *worker) closeUnregistered() {
 func (c *client) resetIfCutShort() {
 	switch c.phase {
 	case phaseBusy:
-		loop.Reset(int(c.fd))
+		c.w.ResetLater(int(c.fd))
 	case phaseTunnel:
 		if !c.x.tunnel.clientShut {
-			loop.Reset(int(c.fd))
+			c.w.ResetLater(int(c.fd))
 		}
 		if !c.x.tunnel.clientDone {
-			loop.Reset(int(c.x.up.fd))
+			c.w.ResetLater(int(c.x.up.fd))
 		}
 	}
 }

@@ -33,8 +33,10 @@ func (x *exchange) openTunnel() {
 		x.toBackend.out, x.in, x.pipelined = x.in, nil, false
 	}
 	x.tunnel, x.toClient.live = tunnel{open: true}, true
-	if !x.raw {
+	if !x.raw { // the sockets of a TCP session are guarded from the start
 		x.countLatency()
+		x.c.guard()
+		x.up.guard()
 	}
 	x.c.phase = phaseTunnel
 	x.w.inFlight.Add(-1)
@@ -404,6 +406,7 @@ func (x *exchange) flushSendPipe() (more bool) {
 func (c *client) startTCP(v *frontendView) {
 	x := c.w.newExchange(c)
 	c.x, c.phase = x, phaseBusy
+	c.guard()
 	x.rec.captured = true
 	x.setView(v)
 	x.raw, x.toBackend.done, x.replayable = true, true, true

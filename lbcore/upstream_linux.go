@@ -48,6 +48,10 @@ type upstreams struct {
 	idle, busy upstreamList
 	private    upstreamList // idle ones that serve one client only
 	h2         []*h2UpstreamConn
+
+	// closesAfter is how long a connection had been idle, at most, when the backend closed it. It is 0 again as soon as a
+	// connection lasts for the pool's whole idle timeout.
+	closesAfter time.Duration
 }
 
 // upstreamList is a list of connections, newest first.
@@ -136,8 +140,17 @@ func (u *upstream) dial(x *exchange) (err error) {
 	u.connecting = errno != 0 || u.b.socket != "" || x.pool.tls != nil || x.pool.cfg.SendProxy != 0 || x.pool.cfg.http2()
 	if u.token, err = u.w.Register(fd, u, loop.Edge); err != nil {
 		loop.Close(fd)
+	} else if x.raw {
+		u.guard()
 	}
 	return err
+}
+
+// guard is client.guard for a connection to a backend. Only a tunnel needs it, since a request's body is always framed.
+func (u *upstream) guard() {
+	if u.stream == nil {
+		u.w.Guard(int(u.fd))
+	}
 }
 
 // popIdle returns the connection to b that was used last, or nil.
@@ -147,6 +160,20 @@ func (w *worker) popIdle(b *Backend) *upstream {
 		u.reused = true
 	}
 	return u
+}
+
+// closedWhileIdle closes a kept connection that the backend has ended, and notes how long it has lasted.
+func (u *upstream) closedWhileIdle() {
+	if conns := &u.slot().conns; u.list == &conns.idle {
+		conns.closesAfter = max(conns.closesAfter, u.w.Now()-u.lastActivity, 1)
+	}
+	u.close()
+}
+
+// mayCloseSoon reports whether a kept connection is nearly as old as those that its backend has closed.
+func (u *upstream) mayCloseSoon() bool {
+	conns := &u.slot().conns
+	return u.list == &conns.idle && conns.closesAfter != 0 && u.w.Now()-u.lastActivity >= conns.closesAfter/2
 }
 
 func (u *upstream) markBusy() {
@@ -315,7 +342,7 @@ func (u *upstream) Ready(ev loop.Events) {
 		// A kept connection has nothing to report but its end. But the event may be about bytes that were read
 		// since.
 		if u.eof || u.readable && !u.quiet() {
-			u.close()
+			u.closedWhileIdle()
 		}
 		return
 	case u.connecting && ev&(loop.Writable|loop.Broken) != 0:
@@ -397,6 +424,7 @@ func (u *upstream) write(buf []byte) (n int, ok bool) {
 func (u *upstream) Expired() {
 	x := u.x
 	if x == nil {
+		u.slot().conns.closesAfter = 0
 		u.close()
 		return
 	}

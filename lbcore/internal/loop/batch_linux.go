@@ -41,6 +41,7 @@ type batches struct {
 type socket struct {
 	registered bool      // it is registered
 	small      bool      // it had little to read the last time
+	guarded    bool      // see Loop.Guard
 	read       uint8     // 1 + its place in reads; 0: it has none
 	write      uint8     // the same in writes
 	leftover   *leftover // what a round has left behind, which is rare
@@ -258,7 +259,7 @@ func (l *Loop) CloseWrite(fd int) {
 		l.batches.socket(fd).leftover.last = true
 		return
 	}
-	CloseWrite(fd)
+	l.batches.socket(fd).closeWrite(fd)
 }
 
 // Reset is the function of the same name, for a socket of this loop.
@@ -266,7 +267,7 @@ func (l *Loop) Reset(fd int) {
 	if !l.Push(fd) {
 		l.batches.socket(fd).leftover.out = nil
 	}
-	Reset(fd)
+	l.ResetLater(fd)
 }
 
 // Drain moves the bytes in a pipe to a socket of this loop: see [Pipe.Drain].
@@ -283,11 +284,12 @@ func (l *Loop) Push(fd int) bool {
 	if s.write != 0 {
 		l.send()
 	}
-	return s.leftover == nil || s.leftover.flush(fd)
+	return s.leftover == nil || s.flush(fd)
 }
 
 // flush writes the bytes for which the socket had no room, and reports whether all are written.
-func (o *leftover) flush(fd int) bool {
+func (s *socket) flush(fd int) bool {
+	o := s.leftover
 	if len(o.out) == 0 {
 		return true
 	}
@@ -299,7 +301,7 @@ func (o *leftover) flush(fd int) bool {
 		return false
 	}
 	if o.last {
-		CloseWrite(fd)
+		s.closeWrite(fd)
 	}
 	return true
 }
@@ -327,7 +329,7 @@ func (l *Loop) send() {
 		if s.write = 0; len(p.data) > 0 {
 			s.keep().out = slices.Clone(p.data)
 			if !p.done {
-				s.leftover.flush(int(p.fd))
+				s.flush(int(p.fd))
 			}
 		}
 	}

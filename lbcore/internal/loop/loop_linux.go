@@ -209,11 +209,20 @@ func (l *Loop) Resume(t Token, tr Trigger) {
 // Close closes a registered descriptor; its handler is not called again.
 func (l *Loop) Close(t Token) {
 	if e := l.lookup(t); e != nil && !l.deferClose(t, e) {
-		*l.batches.socket(int(e.fd)) = socket{}
-		Close(int(e.fd))
+		l.CloseUnregistered(int(e.fd))
 		e.handler = nil
 		l.free = append(l.free, uint32(t))
 	}
+}
+
+// CloseUnregistered closes a socket of this loop that is not in epoll.
+func (l *Loop) CloseUnregistered(fd int) {
+	s := l.batches.socket(fd)
+	if s.leftover == nil || len(s.leftover.out) == 0 { // otherwise its stream is not whole
+		s.unguard(fd)
+	}
+	*s = socket{}
+	Close(fd)
 }
 
 // Remove is Close for a descriptor that has a copy, here or in another process. The copy would keep the socket
@@ -328,8 +337,8 @@ func (l *Loop) dispatch(ev *unix.EpollEvent) {
 		return
 	}
 	if e := l.lookup(t); e != nil {
-		if left := l.batches.socket(int(e.fd)).leftover; left != nil && ev.Events&uint32(Writable) != 0 {
-			left.flush(int(e.fd))
+		if s := l.batches.socket(int(e.fd)); s.leftover != nil && ev.Events&uint32(Writable) != 0 {
+			s.flush(int(e.fd))
 		}
 		e.handler.Ready(Events(ev.Events))
 	}

@@ -317,6 +317,13 @@ func SendQueueOf(fd int) SendQueue {
 	return q
 }
 
+// Unacknowledged returns how many of the bytes that were written to a TCP socket its peer has not acknowledged. The number
+// stays as it is when the connection is reset.
+func Unacknowledged(fd int) int {
+	n, _ := unix.IoctlGetUint32(fd, unix.SIOCOUTQ) // 0 after an error
+	return int(n)
+}
+
 // LocalAddr returns the address that the peer has connected to.
 func LocalAddr(fd int) netip.AddrPort {
 	var sa unix.RawSockaddrInet6
@@ -326,8 +333,9 @@ func LocalAddr(fd int) netip.AddrPort {
 }
 
 // Reset makes closing fd send a reset, so that the peer knows that something is missing.
-func Reset(fd int) {
-	v := unix.Linger{Onoff: 1}
+func Reset(fd int) { setLinger(fd, unix.Linger{Onoff: 1}) }
+
+func setLinger(fd int, v unix.Linger) {
 	_, _, _ = unix.RawSyscall6(unix.SYS_SETSOCKOPT, uintptr(fd), unix.SOL_SOCKET, unix.SO_LINGER, uintptr(unsafe.Pointer(&v)), unsafe.Sizeof(v), 0)
 }
 

@@ -1,0 +1,140 @@
+package e2e
+
+import (
+	"bufio"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// transferConf has a frontend for HTTP and one for TCP, before a server that the test plays itself.
+const transferConf = `
+[[frontend]]
+listen = ":7"
+mode = "tcp"
+pool = "played"
+[[frontend]]
+listen = ":8"
+pool = "played"
+[pool.played]
+backends = ["192.168.42.21:7000 nocheck"]
+`
+
+// transfer is a stream whose end is marked only by the end of its connection.
+type transfer struct {
+	name     string
+	sender   *net.TCPConn
+	receiver io.Reader
+}
+
+// beginTransfers starts a balancer, and returns one transfer of each kind through it.
+func beginTransfers(s *site) []transfer {
+	listener, err := s.hosts["web1"].Listen("tcp", netip.MustParseAddrPort("192.168.42.21:7000"))
+	s.must(err)
+	s.t.Cleanup(func() { listener.Close() })
+	s.conf = pairConf("") + transferConf
+	s.startLB("lb1")
+	s.untilOwnedBy("lb1")
+	// connect returns both ends of a connection, each of which has read the other's head.
+	connect := func(port uint16, request, response string) (client, server *net.TCPConn) {
+		c, err := s.dialVIP(port)
+		s.must(err)
+		_, err = io.WriteString(c, request)
+		s.must(err)
+		b, err := listener.Accept()
+		s.must(err)
+		for _, end := range []net.Conn{c, b} {
+			s.t.Cleanup(func() { end.Close() })
+			s.must(end.SetDeadline(time.Now().Add(3 * patience)))
+		}
+		if request != "" {
+			_, err = http.ReadRequest(bufio.NewReader(b))
+			s.must(err)
+			_, err = io.WriteString(b, response)
+			s.must(err)
+			_, err = http.ReadResponse(bufio.NewReader(c), nil)
+			s.must(err)
+		}
+		return c.(*net.TCPConn), b.(*net.TCPConn)
+	}
+	const upgrade = "Connection: upgrade\r\nUpgrade: websocket\r\n\r\n"
+	var all []transfer
+	for _, kind := range []struct {
+		name              string
+		port              uint16
+		request, response string
+		upload            bool
+	}{
+		{"a download by HTTP/1.0", 8, "GET / HTTP/1.0\r\nHost: x\r\n\r\n", "HTTP/1.0 200 OK\r\n\r\n", false},
+		{"a download by TCP", 7, "", "", false},
+		{"an upload by TCP", 7, "", "", true},
+		{"a download after an upgrade", 8, "GET / HTTP/1.1\r\nHost: x\r\n" + upgrade, "HTTP/1.1 101 Switching Protocols\r\n" + upgrade, false},
+		{"an upload after an upgrade", 8, "GET / HTTP/1.1\r\nHost: x\r\n" + upgrade, "HTTP/1.1 101 Switching Protocols\r\n" + upgrade, true},
+	} {
+		receiver, sender := connect(kind.port, kind.request, kind.response)
+		if kind.upload {
+			receiver, sender = sender, receiver
+		}
+		all = append(all, transfer{kind.name, sender, receiver})
+	}
+	return all
+}
+
+func TestAKilledProxyResetsTheTransfersThatItCuts(t *testing.T) {
+	s := newSite(t)
+	all := beginTransfers(s)
+	for _, x := range all {
+		_, err := io.WriteString(x.sender, "a part")
+		s.must(err)
+		_, err = io.ReadFull(x.receiver, make([]byte, len("a part")))
+		s.must(err)
+	}
+	s.kill(s.process("lb1", "proxy"))
+	for _, x := range all {
+		if _, err := io.ReadAll(x.receiver); !errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("%s ends with %v, want a reset", x.name, err)
+		}
+	}
+}
+
+// The receivers read nothing until the proxy has closed its sockets, so its kernel still holds the last bytes then.
+func TestAWholeTransferIsDeliveredAfterTheProxyHasClosedIt(t *testing.T) {
+	s := newSite(t)
+	for _, host := range []string{"client", "web1"} {
+		s.netSysctl(host, "ipv4/tcp_rmem", "4096 4096 4096")
+	}
+	all := beginTransfers(s)
+	whole := strings.Repeat("x", 12<<10)
+	for _, x := range all {
+		_, err := io.WriteString(x.sender, whole)
+		s.must(errors.Join(err, x.sender.CloseWrite()))
+	}
+	s.until("the proxy has ended each stream, and waits for its receiver", func() (bool, string) {
+		var table []byte
+		s.must(s.hosts["lb1"].Do(func() error {
+			for _, name := range []string{"tcp", "tcp6"} {
+				part, err := os.ReadFile("/proc/thread-self/net/" + name)
+				if table = append(table, part...); err != nil {
+					return err
+				}
+			}
+			return nil
+		}))
+		const finWait1 = " 04 "
+		return strings.Count(string(table), finWait1) == len(all), string(table)
+	})
+	s.kill(s.process("lb1", "proxy"))
+	s.untilRestarted("lb1", "proxy", 1)
+	for _, x := range all {
+		if got, err := io.ReadAll(x.receiver); err != nil || len(got) != len(whole) {
+			t.Errorf("%s ends after %d of %d bytes with %v", x.name, len(got), len(whole), err)
+		}
+	}
+}
