@@ -140,7 +140,7 @@ func (c *checker) cluster(raw *rawCluster) Cluster {
 	var public []ed25519.PublicKey
 	cl.BalancerKeys, public = c.keysAndPublic(raw.BalancerKeyFile)
 	if len(public) > 0 {
-		c.warn(raw.BalancerKeyFile.At, "this is a gossip key file, which apps have, too: with this key each of them could move the VIP",
+		c.slip(raw.BalancerKeyFile.At, "this is a gossip key file, which apps have, too: with this key each of them could move the VIP",
 			"are the two files mixed up? balancer_key_file names the one that only balancers have")
 	}
 	if i := sharedKey(cl.BalancerKeys, cl.GossipKeys); i >= 0 {

@@ -9,15 +9,12 @@ import (
 
 // Valid settings that are probably mistakes cause a warning, not an error, since some people may mean them.
 func TestWhatIsProbablyAMistakeIsAWarning(t *testing.T) {
-	testKeys["gossip with a public line"] = "c2l4dGVlbiBieXRlcyAhIQ==\nbalancer Gwtd1CEEu/EzSt61Wc/a/mP+GDsyd70qUgpUuysFuD4=\n"
-	defer delete(testKeys, "gossip with a public line")
 	rule := "[[frontend]]\nlisten = \":80\"\n[[frontend.rule]]\npool = \"web\"\n%s\n[pool.web]\n"
 	for text, want := range map[string]string{
-		fmt.Sprintf(rule, `rewrite_regex = "\b(a|b)"`+"\nrewrite = '/$1'"):                                         "single quotes",
-		"[[frontend]]\nlisten = \":443\"\npool = \"web\"\n[pool.web]\n":                                            "[frontend.tls]",
-		small + "[node.lb1]\ninterface = \"eth0:1\"\n":                                                             `taken as the interface eth0`,
-		small + "[track.a]\ncommand = [\"/bin/test -e /run/a\"]\n":                                                 `["/bin/test", "-e", "/run/a"]`,
-		strings.Replace(small, "[cluster]\n", "[cluster]\nbalancer_key_file = \"gossip with a public line\"\n", 1): "are the two files mixed up?",
+		fmt.Sprintf(rule, `rewrite_regex = "\b(a|b)"`+"\nrewrite = '/$1'"): "single quotes",
+		"[[frontend]]\nlisten = \":443\"\npool = \"web\"\n[pool.web]\n":    "[frontend.tls]",
+		small + "[node.lb1]\ninterface = \"eth0:1\"\n":                     `taken as the interface eth0`,
+		small + "[track.a]\ncommand = [\"/bin/test -e /run/a\"]\n":         `["/bin/test", "-e", "/run/a"]`,
 	} {
 		cfg, err := Parse("t.toml", []byte(text), readTestKey)
 		if err != nil {
@@ -27,6 +24,15 @@ func TestWhatIsProbablyAMistakeIsAWarning(t *testing.T) {
 		if len(cfg.Warnings) != 1 || !strings.Contains(cfg.Warnings.Error(), want) {
 			t.Errorf("%s: warnings %v, want %s", text, cfg.Warnings, want)
 		}
+	}
+}
+
+func TestAGossipKeyFileIsRefusedAsTheBalancerKey(t *testing.T) {
+	testKeys["gossip with a public line"] = "c2l4dGVlbiBieXRlcyAhIQ==\nbalancer Gwtd1CEEu/EzSt61Wc/a/mP+GDsyd70qUgpUuysFuD4=\n"
+	defer delete(testKeys, "gossip with a public line")
+	text := strings.Replace(small, "[cluster]\n", "[cluster]\nbalancer_key_file = \"gossip with a public line\"\n", 1)
+	if _, err := Parse("t.toml", []byte(text), readTestKey); err == nil || !strings.Contains(err.Error(), "are the two files mixed up?") {
+		t.Errorf("%v", err)
 	}
 }
 

@@ -75,7 +75,6 @@ pool = "@stats"
 // The client has a private address, as every client has behind a router that masquerades.
 func TestThePageShowsWhatMayBeSecretOnlyWithTheToken(t *testing.T) {
 	p := newApplyPair(newSite(t))
-	p.env = append(os.Environ(), "SUDO_USER=private-user")
 	p.conf += `check = { command = ["/bin/sh", "-c", "echo private-check; exit 1"] }
 [control]
 admin_token_file = "admin.token"
@@ -93,7 +92,9 @@ pool = "@stats"
 	p.boot(balancers...)
 	p.untilSelfTested()
 	p.put(p.file("lb1"), p.conf+plainWeb(81)+"[[frontend.rule]]\npath_prefix = [\"/private-path\"]\nstatus = 404\n")
-	p.run("lb1", "is in effect on lb1, lb2", "apply")
+	if ok, out := p.shell("lb1", "SUDO_USER=private-user "+p.exe("lb1")+" apply"); !ok {
+		t.Fatal(out)
+	}
 
 	for _, lb := range balancers { // each page has the reports of both
 		for _, secret := range []string{"private-check", "private-track", "private-user"} {
