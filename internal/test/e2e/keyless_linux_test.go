@@ -2,11 +2,15 @@ package e2e
 
 import (
 	"strings"
+	"syscall"
 	"testing"
 )
 
 // farAddr is the address of a host that the site reaches, but that is in none of its subnets.
 const farAddr = "10.9.0.23"
+
+// allowAgents is the line with which a pool that lists its servers also takes the site's agents, without keys.
+const allowAgents = "allow = [\"192.168.42.0/24\"]\n"
 
 // moveFarAway gives a host farAddr in place of its own addresses, and routes between it and the others.
 func (s *site) moveFarAway(far string) {
@@ -97,4 +101,30 @@ func TestWithoutKeysABalancerInAnotherSubnetIsNoPeer(t *testing.T) {
 		t.Errorf("it is known:\n%s", out)
 	}
 	s.checkOnlyServedBy("web1")
+}
+
+// The changelog's step for a site without keys is to name the agents' networks in allow.
+func TestAReleasedPairWithoutKeysIsUpgradedWithoutALoss(t *testing.T) {
+	s := newSite(t)
+	old := s.needReleased()
+	s.exes = map[string]string{"lb1": old, "lb2": old, "web2": old, "web3": old}
+	s.moveFarAway("web3")
+	s.conf = pairConf("") + "backends = [\"192.168.42.21:3000\"]\nallow = [\"192.168.42.0/24\", \"10.9.0.0/24\"]\n"
+	s.start("web1", "webapp", "--listen", ":3000", "--name", "web1")
+	s.startLB(balancers...)
+	s.startApp("web2", "web3")
+	s.untilServedBy("web1", "web2", "web3")
+	active := s.untilOwnedBy("")
+	s.untilLossless(other(active))
+	tally := s.load(func() {
+		for _, lb := range []string{other(active), active} {
+			s.signal(lb, syscall.SIGTERM)
+			s.must(s.ended(lb))
+			delete(s.exes, lb)
+			s.startLB(lb)
+			s.untilLossless(lb)
+			s.untilServedBy("web1", "web2", "web3")
+		}
+	})
+	s.noneFailed(tally)
 }

@@ -27,7 +27,7 @@ pool = "whole"
 func TestForwardedConnectionsSurviveTheLossOfTheActive(t *testing.T) {
 	tagged(t, smoke)
 	s := newSite(t)
-	s.conf = pairConf("") + layer4Conf + `backends = ["192.168.42.23:3000 backup"] # it does not have the VIP` + "\n"
+	s.conf = pairConf("") + layer4Conf + `backends = ["192.168.42.23:3000 backup"] # it does not have the VIP` + "\n" + allowAgents
 	s.startLB("lb1", "lb2")
 	s.startDirect("web1", "web2")
 	s.startFor("web", vip.String(), "web3")

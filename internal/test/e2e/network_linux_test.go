@@ -362,7 +362,8 @@ func newTwoSegmentPair(t *testing.T, flags ...string) (s *site, active string) {
 		}
 	}
 	s.extra = []string{"--join", "10.9.0.11,10.9.0.12", "--balancer-key-file", s.keyFile("key", key('a'))}
-	s.extra = append(s.extra, flags...)
+	s.agent = []string{"--gossip-key-file", s.keyFile("gossip", key('g'))}
+	s.extra = slices.Concat(s.extra, s.agent, flags)
 	return s, s.pair()
 }
 

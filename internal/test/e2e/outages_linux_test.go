@@ -40,7 +40,7 @@ var outages = []struct {
 	{"crashed", "", "", `(?s)Pool crashed did not serve .*No backend of pool crashed is up: its requests fail`, `pool="crashed"`},
 	{"panic", "", "panic_threshold = 50\ncheck.http = '/unwell'\nbackends = [" + goodApp + "]", `pool panic passes its checks .* all get requests`, ""},
 	{"denied", "deny = ['192.168.42.100/32']", "backends = [" + goodApp + "]", `refused: \d+ by network`, ""},
-	{"closed", "", "backends = [" + goodApp + "]", `note: Pool closed is in maintenance`, ""},
+	{"closed", "", allowAgents + "backends = [" + goodApp + "]", `note: Pool closed is in maintenance`, ""},
 }
 
 const firstOutagePort = 8000
