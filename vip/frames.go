@@ -104,7 +104,8 @@ const (
 	typeNS = 135 // RFC 4861, 4.3
 	typeNA = 136 // RFC 4861, 4.4
 
-	flagSolicited = 0x40 // in the first byte after the checksum
+	flagRouter    = 0x80 // in the first byte after the checksum
+	flagSolicited = 0x40
 	flagOverride  = 0x20
 
 	optSourceLLA = 1 // RFC 4861, 4.6.1
@@ -121,21 +122,26 @@ var allNodes = netip.MustParseAddr("ff02::1")
 
 // naAnnouncement builds an unsolicited neighbour advertisement, RFC 4861, 7.2.6,
 // to all nodes, with the override flag: caches that know another MAC take this one.
-func naAnnouncement(mac net.HardwareAddr, addr netip.Addr) []byte {
-	return ndpFrame(mac, multicastMAC(allNodes), addr, allNodes, naBody(mac, flagOverride, addr))
+func naAnnouncement(mac net.HardwareAddr, addr netip.Addr, router bool) []byte {
+	return ndpFrame(mac, multicastMAC(allNodes), addr, allNodes, naBody(mac, flagOverride, addr, router))
 }
 
 // naReply builds the answer to a solicitation (RFC 4861, 7.2.4). It goes only to the sender. If
 // the sender has no address yet, because it is probing, the answer goes to all nodes, without the
 // solicited flag.
-func naReply(mac net.HardwareAddr, q Frame) []byte {
+func naReply(mac net.HardwareAddr, q Frame, router bool) []byte {
 	if !q.Owner.IsValid() {
-		return naAnnouncement(mac, q.Target)
+		return naAnnouncement(mac, q.Target, router)
 	}
-	return ndpFrame(mac, q.MAC, q.Target, q.Owner, naBody(mac, flagSolicited|flagOverride, q.Target))
+	return ndpFrame(mac, q.MAC, q.Target, q.Owner, naBody(mac, flagSolicited|flagOverride, q.Target, router))
 }
 
-func naBody(mac net.HardwareAddr, flags byte, addr netip.Addr) []byte {
+// naBody builds an advertisement. A router must say that it is one, or the receivers drop their default routes through
+// addr (RFC 4861, 7.2.5).
+func naBody(mac net.HardwareAddr, flags byte, addr netip.Addr, router bool) []byte {
+	if router {
+		flags |= flagRouter
+	}
 	body := make([]byte, ndpLen, ndpLen+8)
 	body[0], body[4] = typeNA, flags
 	copy(body[8:], addr.AsSlice())

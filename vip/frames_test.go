@@ -76,11 +76,11 @@ func TestFramesAreAsTheRFCsDrawThem(t *testing.T) {
 	}{
 		"ARP reply to a probe":   {reply, hexARPReply},
 		"question":               {nsRequest(asker, own, test6), hexRequest},
-		"answer":                 {naReply(testMAC, question), hexNAAnswer},
-		"answer to a probe":      {naReply(testMAC, Frame{Kind: Solicitation, MAC: asker, Target: test6}), hexNA},
+		"answer":                 {naReply(testMAC, question, false), hexNAAnswer},
+		"answer to a probe":      {naReply(testMAC, Frame{Kind: Solicitation, MAC: asker, Target: test6}, false), hexNA},
 		"ARP announcement":       {announcement, hexARPAnnouncement},
 		"ARP probe":              {probe, hexARPProbe},
-		"neighbor advertisement": {naAnnouncement(testMAC, test6), hexNA},
+		"neighbor advertisement": {naAnnouncement(testMAC, test6, false), hexNA},
 		"neighbor solicitation":  {nsProbe(testMAC, test6), hexNS},
 	} {
 		// A driver or the kernel may pad to Ethernet's least length.
@@ -233,11 +233,11 @@ func FuzzDecodeNDP(f *testing.F) {
 				t.Fatalf("decoded nonsense: %+v", got)
 			}
 			if got.Kind == Advertisement {
-				f, ok := decodeNDP(naAnnouncement(got.MAC, got.Owner))
+				f, ok := decodeNDP(naAnnouncement(got.MAC, got.Owner, false))
 				if !ok || f.Owner != got.Owner || !bytes.Equal(f.MAC, got.MAC) {
 					t.Fatalf("round trip: %+v became %+v", got, f)
 				}
-			} else if f, ok := decodeNDP(naReply(testMAC, got)); !ok || f.Owner != got.Target || !bytes.Equal(f.MAC, testMAC) {
+			} else if f, ok := decodeNDP(naReply(testMAC, got, true)); !ok || f.Owner != got.Target || !bytes.Equal(f.MAC, testMAC) {
 				t.Fatalf("%+v was answered by %+v", got, f)
 			}
 		}

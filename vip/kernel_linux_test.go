@@ -630,6 +630,36 @@ func TestWhatAMoverRefusesIsTakenBackAndAShutGateComesBeforeIt(t *testing.T) {
 	nothing("after a release that the mover refused")
 }
 
+// A host that hears of its gateway as no router drops its default route.
+func TestAnInterfaceThatForwardsIsAdvertisedAsARouter(t *testing.T) {
+	t.Parallel()
+	labtest.Need(t)
+	n := newKernelNet(t)
+	gateway, host := n.host(), n.host()
+	wire, err := gateway.OpenWire()
+	check(t, err)
+	defer wire.Close()
+	check(t, host.awaitFrames())
+	entry := &netlink.Neigh{LinkIndex: host.ifi.Index, IP: viptest.VIP6.AsSlice(), HardwareAddr: gateway.ifi.MAC, State: unix.NUD_STALE}
+	check(t, host.Do(func() error { return netlink.NeighSet(entry) }))
+	question := vip.Frame{Kind: vip.Solicitation, MAC: host.ifi.MAC, Owner: netip.MustParseAddr("fd77::2"), Target: viptest.VIP6}
+	for name, send := range map[string]func() error{
+		"announcement": func() error { return wire.Announce(t.Context(), viptest.VIP6) },
+		"answer":       func() error { return wire.Answer(t.Context(), question) },
+	} {
+		for _, forwarding := range []string{"1", "0"} {
+			check(t, gateway.Do(func() error { return os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding", []byte(forwarding), 0) }))
+			testenv.Until(t, "the host has the flag of the "+name+" with forwarding="+forwarding, func() (bool, string) {
+				check(t, send())
+				var all []netlink.Neigh
+				check(t, host.Do(func() (err error) { all, err = netlink.NeighList(host.ifi.Index, netlink.FAMILY_V6); return err }))
+				i := slices.IndexFunc(all, func(n netlink.Neigh) bool { return n.IP.Equal(entry.IP) })
+				return i >= 0 && (all[i].Flags&unix.NTF_ROUTER != 0) == (forwarding == "1"), fmt.Sprint(all)
+			})
+		}
+	}
+}
+
 func TestANudgeIsHeardAndAnotherARPRequestIsNot(t *testing.T) {
 	labtest.Need(t)
 	t.Parallel()

@@ -27,6 +27,7 @@ import (
 type kernelWire struct {
 	ifi      atomic.Pointer[Interface]
 	arp, ndp *frameSocket
+	ipv6     ipv6Settings
 	heard    chan Frame
 	running  chan struct{} // closed when Run begins
 	ended    chan struct{} // closed when Run has ended
@@ -78,6 +79,7 @@ func OpenWireWithin(ifi Interface, budget *Budget) (Wire, error) {
 	w := &kernelWire{
 		arp:     arpSocket,
 		ndp:     ndpSocket,
+		ipv6:    openIPv6Settings(),
 		heard:   make(chan Frame, HeardQueue),
 		running: make(chan struct{}),
 		ended:   make(chan struct{}),
@@ -103,6 +105,8 @@ func (w *kernelWire) Follow(now Interface) error {
 
 // name is the interface's, for errors.
 func (w *kernelWire) name() string { return w.ifi.Load().Name }
+
+func (w *kernelWire) isRouter() bool { return w.ipv6.forwards(w.name()) }
 
 // Run implements Wire.
 func (w *kernelWire) Run(ctx context.Context) error {
@@ -170,7 +174,9 @@ func (w *kernelWire) Announce(ctx context.Context, addr netip.Addr) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := w.send(addr, arpAnnouncement, naAnnouncement); err != nil {
+	err := w.send(addr, arpAnnouncement,
+		func(mac net.HardwareAddr, addr netip.Addr) []byte { return naAnnouncement(mac, addr, w.isRouter()) })
+	if err != nil {
 		return w.wrap("announcing "+addr.String(), err)
 	}
 	return nil
@@ -183,7 +189,7 @@ func (w *kernelWire) Answer(ctx context.Context, q Frame) error {
 	}
 	err := w.send(q.Target,
 		func(mac net.HardwareAddr, _ netip.Addr) ([]byte, error) { return arpReply(mac, q) },
-		func(mac net.HardwareAddr, _ netip.Addr) []byte { return naReply(mac, q) })
+		func(mac net.HardwareAddr, _ netip.Addr) []byte { return naReply(mac, q, w.isRouter()) })
 	if err != nil {
 		return w.wrap("answering for "+q.Target.String(), err)
 	}
@@ -252,7 +258,7 @@ func (w *kernelWire) Close() error {
 	if w.closed.Swap(true) {
 		return nil
 	}
-	return errors.Join(w.arp.Close(), w.ndp.Close())
+	return errors.Join(w.arp.Close(), w.ndp.Close(), w.ipv6.Close())
 }
 
 // wrap adds the interface to an error, and a remedy if there is one. A separate flag says that the
