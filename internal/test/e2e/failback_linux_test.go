@@ -324,3 +324,36 @@ func TestThePresentServerOutlivesARestartOfBothBalancers(t *testing.T) {
 		})
 	}
 }
+
+// The backup stays the present server while a pair is upgraded, and is stored from then on.
+func TestThisVersionAndTheReleasedOneAreAPairForThePresentServer(t *testing.T) {
+	s := newSite(t)
+	released := s.needReleased()
+	conf := translationConf("", "", "backends = ['192.168.42.21:7000', '192.168.42.22:7000 backup']\nfailback = 'never'")
+	s.conf = strings.Replace(conf, `"nat"`, `"tcp"`, 1)
+	s.env = append(os.Environ(), "STATE_DIRECTORY=/run/state") // each host has its own /run
+	s.exes = map[string]string{"lb1": released, "lb2": released}
+	const present = "192.168.42.22"
+	s.serveWho("web2")
+	s.startLB(balancers...)
+	active := s.untilOwnedBy("")
+	s.untilPresent(active, present, 1)
+	s.serveWho("web1")
+	s.untilPresent(active, present, 2)
+	for _, lb := range []string{other(active), active} {
+		delete(s.exes, lb)
+		s.restart(lb)
+		for _, lb := range balancers {
+			s.untilPresent(lb, present, 2)
+		}
+		s.untilBothServe()
+	}
+
+	for _, lb := range balancers {
+		s.signal(lb, syscall.SIGTERM)
+		s.must(s.ended(lb))
+	}
+	s.startLB(active)
+	s.untilOwnedBy(active)
+	s.untilPresent(active, present, 2)
+}
