@@ -422,3 +422,31 @@ func TestAnotherContainerOfTraefikChangesWhatIsAnnounced(t *testing.T) {
 		e.set(id, "die", nil)
 	}
 }
+
+func TestATraefikThatStartsWhileTheEngineFailsIsReadLater(t *testing.T) {
+	t.Parallel()
+	e := newEngine(t)
+	e.run("app", listen(t), map[string]string{"traefik.http.routers.app.rule": "Host(`app.example.com`)"})
+	f := startDocker(t, e)
+	labels := func() string {
+		for _, m := range f.balancer.Members() {
+			if m.Name == "s1-shop-app" && m.State.Present() {
+				return m.Meta.Labels
+			}
+		}
+		return ""
+	}
+	var before string
+	f.await("the app has labels", func() bool { before = labels(); return before != "" })
+	e.run("proxy", 443, nil)
+	e.set("proxy", "start", func(map[string]any) {
+		e.broken[""] = true
+		e.containers["proxy"]["Args"] = []string{"--entrypoints.websecure.http.middlewares=gate"}
+		e.containers["proxy"]["Config"].(map[string]any)["Image"] = "traefik"
+	})
+	f.await("the agent reports the engine", func() bool { return strings.Contains(f.out.String(), "no connection to the Docker engine") })
+	e.mu.Lock()
+	e.broken[""] = false
+	e.mu.Unlock()
+	f.await("the app has other labels", func() bool { return !slices.Contains([]string{"", before}, labels()) })
+}

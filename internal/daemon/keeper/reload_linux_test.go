@@ -71,7 +71,7 @@ var others = map[string]string{
 	"cookie": `"other"`, "same_site": `"strict"`, "secure": `"always"`, "domain": `"example.org"`, "retry_delay": `"1s"`, "max_age": `"2h"`, "pool.web.protocol": "", "backup_tags": `["role=other"]`, "pool.cache.policy": "", "hash_on": `"header:X-Other"`,
 	"pool": `"api"`, "listen": `":81"`, "pool.web.policy": `"leastconn"`, "cluster.policy": "", "voters": "", "pool.web.check.status": `"200-299"`, "level": `"debug"`,
 	"gossip_key_file": `"other.key"`, "balancer_key_file": `"third.key"`, "status_hosts": `["other.example"]`, "admin_token_file": `"other.key"`, "claim": `"hook"` + "\nhook = [\"/bin/move\"]", "hook": "",
-	"mode": "", "nat_source": "", "sni_pools": "", "send_proxy": `"v2"`, "ca_file": `"other.pem"`, "certificate": `"other.pem"`, "pool.web.tls.verify": "", "frontend.tls.min_version": `"1.3"`, "server_name": `"other.example"`,
+	"mode": "", "nat_source": "", "frontend.protocol": "", "sni_pools": "", "send_proxy": `"v2"`, "ca_file": `"other.pem"`, "certificate": `"other.pem"`, "pool.web.tls.verify": "", "frontend.tls.min_version": `"1.3"`, "server_name": `"other.example"`,
 	"redirect": "", "response_headers": `["X-A: b"]`, "certificates": `["other.pem"]`, "client_ca_file": `"other.pem"`,
 	"ciphers": `["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"]`, "max_memory_bytes": "134217728", "min_version": `"1.3"`,
 	"address": `"192.168.42.43"`, "advertise": `"192.168.42.13"`, "gossip": `":7950"`, "tcp": "", "command": `["/bin/true"]`,

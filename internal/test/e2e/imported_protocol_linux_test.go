@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -34,7 +35,10 @@ func TestAnImportedVirtualServerOpensOnlyItsProtocol(t *testing.T) {
 				s.answerWithName("lb1", port)
 			}
 			// The server is on the client's segment, so it has to see the VIP.
-			s.configured("lb1", strings.ReplaceAll(importKeepalived(s, t.TempDir(), old), "nat_source = \"client\"\n", ""))
+			conf := slowAdverts(strings.ReplaceAll(importKeepalived(s, t.TempDir(), old), "nat_source = \"client\"\n", ""))
+			file := filepath.Join(t.TempDir(), "tandem.toml")
+			write(t, file, conf)
+			s.start("lb1", "lb", "--config", file)
 			s.untilState("lb1", "active")
 			s.until("each protocol reaches its own host", func() (bool, string) {
 				var got []string
@@ -42,6 +46,14 @@ func TestAnImportedVirtualServerOpensOnlyItsProtocol(t *testing.T) {
 					got = append(got, s.nameOverTCP(port)+"/"+s.nameOverUDP(port))
 				}
 				return fmt.Sprint(got) == "[web1/lb1 lb1/web1 web1/web1]", fmt.Sprint(got)
+			})
+
+			// A reload that closes a protocol also ends its flows.
+			write(t, file, strings.Replace(conf, ":3002\"\n", ":3002\"\nprotocol = \"tcp\"\n", 1))
+			s.run("lb1", "reload")
+			s.until("only TCP reaches the server", func() (bool, string) {
+				got := s.nameOverTCP(3002) + "/" + s.nameOverUDP(3002)
+				return got == "web1/lb1", got
 			})
 		})
 	}
@@ -84,9 +96,10 @@ func (s *site) nameOverTCP(port uint16) string {
 	return string(name)
 }
 
-// nameOverUDP returns the answer to a datagram for a port of the VIP, from whichever address it comes.
+// nameOverUDP returns the answer to a datagram for a port of the VIP, from whichever address it comes. All
+// datagrams for one port are one flow.
 func (s *site) nameOverUDP(port uint16) string {
-	conn, err := s.client.ListenPacket("udp", netip.AddrPortFrom(addrOf("client"), 0))
+	conn, err := s.client.ListenPacket("udp", netip.AddrPortFrom(addrOf("client"), port))
 	s.must(err)
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(time.Second))
