@@ -3,7 +3,9 @@ package compare
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"crypto/tls"
+	"encoding/base64"
 	"fmt"
 	"io"
 	"net"
@@ -116,6 +118,10 @@ func newDoor(t *testing.T, lines string) *door {
 	d.write("haproxy.cfg", fmt.Sprintf(doorFile, front, back))
 	d.write("site.pem", ct.Issue(nil, "example.com").File())
 	d.write("ca.pem", ct.PEM(ca))
+	for _, name := range []string{"gossip.key", "balancer.key"} { // every import names them
+		key := sha256.Sum256([]byte(name))
+		d.write(name, base64.StdEncoding.EncodeToString(key[:])+"\n")
+	}
 	d.write("blocked.lst", "198.51.100.7\n")
 	cdn := "127.0.0.2\n"
 	for i := range 200 { // more than trusted can list
