@@ -3,7 +3,6 @@ package control
 import (
 	"slices"
 
-	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
@@ -92,7 +91,7 @@ func redactEntry(e *status.Entry) {
 
 // mayQuoteHook reports whether a change of state for this reason can have the output of the hook that moves a VIP.
 func mayQuoteHook(reason string) bool {
-	return reason == election.WhyClaimFailed.String() || reason == election.WhyReleaseFailed.String()
+	return reason == "claim-failed" || reason == "release-failed"
 }
 
 // withhold replaces a text, if there is one.

@@ -17,7 +17,7 @@ var notForTheCore = []string{
 	// Control or the keeper use these.
 	"pool.backends", "pool.nameservers", "pool.allow", "pool.allow_tags", "pool.backup_tags", "pool.speak_for",
 	"pool.expected_backends", "pool.min_backends", "pool.min_backends_after", "pool.check.command", "pool.default_weight",
-	"frontend.nat_source", "frontend.label_hosts", "frontend.label_middlewares", "frontend.entrypoints", "frontend.tls.email",
+	"frontend.nat_source", "frontend.protocol", "frontend.label_hosts", "frontend.label_middlewares", "frontend.entrypoints", "frontend.tls.email",
 	// These change nothing without an edit of another key.
 	"frontend.redirect", "pool.check.tcp",
 }
