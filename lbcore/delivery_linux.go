@@ -146,10 +146,11 @@ type pendingReset struct {
 }
 
 const (
-	// minResetCheck is the shortest time between two looks at such a connection.
+	// These bound the time between two looks at such a connection.
 	minResetCheck = 10 * time.Millisecond
+	maxResetCheck = time.Second
 	// Its client may still send some pings while it reads. If it sends more than cutKiB, or has taken nothing for cutStall,
-	// it must learn at once that nobody gets its bytes.
+	// it must learn at once that nobody gets its bytes. Nor does a drain wait longer than cutStall for a client that takes nothing.
 	cutKiB   = 16
 	cutStall = 3 * time.Second
 )
@@ -167,8 +168,12 @@ func (c *client) resetAfterDelivery(timeout time.Duration) {
 func (r *pendingReset) Expired() {
 	c, fd, now := r.c, int(r.c.fd), r.c.w.Now()
 	c.w.Push(fd)
-	if q := loop.SendQueueOf(fd); q.Undelivered > 0 && q.Stalled < r.timeout {
-		c.w.Wheel.Set(&c.timer, r, now+max(minResetCheck, (now-r.since)/checksPerTimeout))
+	timeout := r.timeout
+	if c.draining() || c.f.retired.Load() {
+		timeout = min(timeout, cutStall)
+	}
+	if q := loop.SendQueueOf(fd); q.Undelivered > 0 && q.Stalled < timeout {
+		c.w.Wheel.Set(&c.timer, r, now+min(max(minResetCheck, (now-r.since)/checksPerTimeout), maxResetCheck))
 		return
 	}
 	c.resetNow()

@@ -592,7 +592,7 @@ func TestAResetPassesThroughATCPConnection(t *testing.T) {
 }
 
 func TestAResetWaitsForWhatIsUnderWayToTheClient(t *testing.T) {
-	for _, client := range []string{"reads", "stalls", "writes much", "stalls and writes"} {
+	for _, client := range []string{"reads", "stalls", "writes much", "stalls and writes", "stalls in a drain", "reads in a drain"} {
 		t.Run(client, func(t *testing.T) {
 			t.Parallel()
 			backend, conns := heldBackend(t, "b")
@@ -606,6 +606,15 @@ func TestAResetWaitsForWhatIsUnderWayToTheClient(t *testing.T) {
 			app.reset()
 			testenv.Until(t, "the tunnel is cut", func() bool { return l.counters().Errors.Cut == 1 })
 			switch client {
+			case "stalls in a drain":
+				l.advance(10 * time.Minute)
+				l.Drain()
+				testenv.Until(t, "it has stalled", func() bool { return lbcore.ClientHasStalled(l.Proxy) })
+				l.advance(time.Second)
+				testenv.Until(t, "the drain ends", c.hungUp)
+			case "reads in a drain":
+				l.Drain()
+				fallthrough
 			case "reads":
 				c.send("ping")
 				l.advance(time.Second)
