@@ -67,13 +67,18 @@ func (x *exchange) abandoned() bool {
 	if !x.c.eof || x.raw || x.outlivesClient() {
 		return false
 	}
+	return isAbandoned(x.repeatable(), x.closedAfter())
+}
+
+// closedAfter returns how long after its request the client has closed its side.
+func (x *exchange) closedAfter() time.Duration {
 	closedAfter := x.waited()
 	// Only the kernel knows when an unread body has ended. With TLS it does not, since the close itself sends data.
 	if !x.toBackend.done && !x.c.overTLS() {
 		sinceClose := x.w.Now() - x.headDoneAt - closedAfter
 		closedAfter = min(closedAfter, loop.PeerOf(int(x.c.fd)).SinceData-sinceClose)
 	}
-	return isAbandoned(x.repeatable(), closedAfter)
+	return closedAfter
 }
 
 // redispatch is dispatchTo for a request that has waited, so that its client may have left.

@@ -242,10 +242,10 @@ type worker struct {
 	freePipes  []*loop.Pipe    // unused pipes
 	scratch    []*Backend
 
-	queues      map[*Pool]*queue // requests that wait for a free place
-	paused      int              // requests in a retryPause
-	wakePosted  atomic.Bool      // serveQueues is posted
-	serveQueues func()           // serveWaiting, made once
+	queues      map[queueKey]*queue // requests that wait for a free place
+	paused      int                 // requests in a retryPause
+	wakePosted  atomic.Bool         // serveQueues is posted
+	serveQueues func()              // serveWaiting, made once
 
 	tlsOut            []byte // encrypted by TLS, to be sent
 	handshakes        int    // under way with clients
@@ -293,7 +293,7 @@ func newWorker(l *loop.Loop, slot int, cfg Config, draining *atomic.Pointer[[]ne
 		activeHandshakes: make(map[*handshake]struct{}),
 		sessions:         make(map[*h2session]struct{}),
 		maxHandshakes:    maxHandshakes,
-		queues:           make(map[*Pool]*queue),
+		queues:           make(map[queueKey]*queue),
 	}
 	w.serveQueues = w.serveWaiting
 	return w

@@ -197,6 +197,7 @@ func (x *exchange) armHalfClose() {
 		x.halfCloseDeadline = x.w.Now() + x.view.cfg.Timeouts.HalfClose
 	}
 	x.leftInQueue = x.leftInQueue || x.queued.queue != nil
+	x.deferInQueue()
 	if x.leftInQueue && x.outlivesClient() { // it keeps its place until the app is done, or the next one would exceed maxconn
 		x.w.Wheel.Stop(&x.c.timer)
 	} else {

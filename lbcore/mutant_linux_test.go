@@ -38,7 +38,7 @@ var ruleMutants = []mutant{
 }
 
 const exchangeTests = "^Test(EachFailureWithEachClient|APOSTThatHas|TheQueue|BackendThatDies|POSTIsNotSentInto|" +
-	"AWrite|AStickyRequestWaits|EarlyAnswerIsPassedOn)"
+	"Abandoned|AnAbandoned|AWrite|AStickyRequestWaits|EarlyAnswerIsPassedOn)"
 
 // The tests on real sockets must notice these.
 var exchangeMutants = []mutant{
@@ -61,6 +61,9 @@ var exchangeMutants = []mutant{
 	{"an abandoned POST keeps its place", "attempt_linux.go", "got.b.unreserve()", ""},
 	{"a new request passes the queue", "attempt_linux.go", "x.pool.pool.waiting.Load() > 0", "false"},
 	{"only the first in the queue times out", "queue_linux.go", "if q.first != nil {", "if false {"},
+	{"abandoned POSTs keep their place", "exchange_linux.go", "x.deferInQueue()", ""},
+	{"an abandoned PUT is overtaken", "queue_linux.go", "x.effect != anyEffect || ", ""},
+	{"abandoned POSTs starve", "queue_linux.go", " || q.pool.overtakes.Load() >= maxOvertakes", ""},
 	{"a sticky user holds up the queue", "queue_linux.go", "x.preferred == nil && ", ""},
 	{"a pause keeps its room in the loop", "attempt_linux.go", "x.w.paused--", ""},
 	{"a connection is kept in mid-upload", "exchange_linux.go", "resp.KeepAlive && x.toBackend.done", "resp.KeepAlive"},

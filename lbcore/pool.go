@@ -25,6 +25,8 @@ type Pool struct {
 	failureLog logLimiter
 
 	waiting      atomic.Int64 // requests in the queues of all loops
+	deferred     atomic.Int64 // those of them whose clients have given up
+	overtakes    atomic.Int64 // how many other requests have gone on since the last deferred one
 	ejectRefused atomic.Uint64
 	keepsShare   atomic.Bool   // see KeepShare
 	carriesTCP   atomic.Bool   // it has had a TCP session, so a backup may be a second writer
@@ -594,6 +596,24 @@ func (b *Backend) unreserve() {
 	b.reservations.Add(-1)
 	b.pool.wakeQueues()
 }
+
+// startWaiting counts one more waiting request, unless the limit is reached. Deferred requests have a limit of their own.
+func (p *Pool) startWaiting(limit int) bool {
+	if p.waiting.Add(1)-p.deferred.Load() > int64(limit) {
+		p.stopWaiting()
+		return false
+	}
+	return true
+}
+
+// stopWaiting undoes startWaiting.
+func (p *Pool) stopWaiting() {
+	if p.waiting.Add(-1); p.onlyDeferredWait() {
+		p.wakeQueues()
+	}
+}
+
+func (p *Pool) onlyDeferredWait() bool { return p.waiting.Load() <= p.deferred.Load() }
 
 // wakeQueues makes every loop check whether its waiting requests can go on. It must be called AFTER a place
 // has become free. Requests count as waiting BEFORE they look for the last time. So none is forgotten.

@@ -6,14 +6,24 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
-// queue is one loop's requests that wait for a backend of a pool, in the order in which
-// they came.
+// queue is one loop's requests that wait for a backend of a pool, in the order in which they came.
 type queue struct {
+	queueKey
 	w           *worker
-	pool        *Pool
 	first, last *exchange
 	timer       loop.Timer // for the first one's deadline
 }
+
+// queueKey names one of the two queues that a loop can have for a pool. The deferred queue holds the POSTs whose clients have
+// given up. They are still sent, but after the others. Otherwise the next clients would wait behind them and give up, too, and
+// an app that was slow once would never catch up.
+type queueKey struct {
+	pool     *Pool
+	deferred bool
+}
+
+// maxOvertakes is how many requests may overtake the deferred ones in a row. So a pool that is always busy still gets them.
+const maxOvertakes = 16
 
 // queueEntry is a request's place in a queue.
 type queueEntry struct {
@@ -26,8 +36,7 @@ type queueEntry struct {
 func (x *exchange) enqueue() {
 	p := x.pool.pool
 	n := &p.slots[x.w.slot]
-	if p.waiting.Add(1) > int64(*x.pool.cfg.Queue) {
-		p.waiting.Add(-1)
+	if !p.startWaiting(*x.pool.cfg.Queue) {
 		n.queueFull.Add(1)
 		x.c.count().queueFull.Add(1)
 		x.rec.setTermination(byServer, inQueue, "queue_full")
@@ -36,20 +45,48 @@ func (x *exchange) enqueue() {
 	}
 	n.queued.Add(1)
 	n.waiting.Add(1)
-	q := x.w.queues[p]
-	if q == nil {
-		q = &queue{w: x.w, pool: p}
-		x.w.queues[p] = q
-	}
-	x.queued = queueEntry{queue: q, prev: q.last, until: x.w.Now() + x.pool.cfg.QueueTimeout}
-	if q.last == nil {
-		q.first = x
-		x.w.Wheel.Set(&q.timer, q, x.queued.until)
-	} else {
-		q.last.queued.next = x
-	}
-	q.last = x
+	x.joinQueue(queueKey{pool: p}, x.w.Now()+x.pool.cfg.QueueTimeout)
 	p.wakeQueues() // a place may have become free since the last pick
+}
+
+// deferInQueue moves a queued request to the deferred queue if its client has given up. A PUT keeps its place, since it would
+// overwrite what its client has written since. So does any request while the deferred queue is full.
+func (x *exchange) deferInQueue() {
+	q, until := x.queued.queue, x.queued.until
+	if q == nil || q.deferred || x.effect != anyEffect || !x.outlivesClient() || !gaveUp(x.closedAfter()) {
+		return
+	}
+	if q.pool.deferred.Add(1) > int64(*x.pool.cfg.Queue) {
+		q.pool.deferred.Add(-1)
+		return
+	}
+	x.unlinkFromQueue()
+	x.joinQueue(queueKey{q.pool, true}, until)
+	q.pool.wakeQueues() // it may have been the one that the deferred requests waited for
+}
+
+// joinQueue puts the request into a queue. A deferred request goes before those that came later.
+func (x *exchange) joinQueue(key queueKey, until time.Duration) {
+	q := x.w.queues[key]
+	if q == nil {
+		q = &queue{queueKey: key, w: x.w}
+		x.w.queues[key] = q
+	}
+	x.queued = queueEntry{queue: q, prev: q.last, until: until}
+	for e := &x.queued; key.deferred && e.prev != nil && e.prev.queued.until > until; {
+		e.prev, e.next = e.prev.queued.prev, e.prev
+	}
+	if prev := x.queued.prev; prev != nil {
+		prev.queued.next = x
+	} else {
+		q.first = x
+		x.w.Wheel.Set(&q.timer, q, until)
+	}
+	if next := x.queued.next; next != nil {
+		next.queued.prev = x
+	} else {
+		q.last = x
+	}
 }
 
 // leaveQueue is called whenever the request stops waiting, for any reason.
@@ -58,6 +95,16 @@ func (x *exchange) leaveQueue() {
 	if q == nil {
 		return
 	}
+	x.unlinkFromQueue()
+	q.pool.slots[q.w.slot].waiting.Add(-1)
+	if q.deferred {
+		q.pool.deferred.Add(-1)
+	}
+	q.pool.stopWaiting()
+}
+
+func (x *exchange) unlinkFromQueue() {
+	q := x.queued.queue
 	if prev := x.queued.prev; prev != nil {
 		prev.queued.next = x.queued.next
 	} else {
@@ -69,11 +116,9 @@ func (x *exchange) leaveQueue() {
 		q.last = x.queued.prev
 	}
 	x.queued = queueEntry{}
-	q.pool.waiting.Add(-1)
-	q.pool.slots[q.w.slot].waiting.Add(-1)
 	if q.first == nil {
 		q.w.Wheel.Stop(&q.timer)
-		delete(q.w.queues, q.pool)
+		delete(q.w.queues, q.queueKey)
 	}
 }
 
@@ -84,13 +129,14 @@ const maxSkipped = 256
 // serve sends waiting requests as long as there is room for them.
 func (q *queue) serve() {
 	passed := 0
-	for x := q.first; x != nil && passed < maxSkipped; {
+	for x := q.first; x != nil && passed < maxSkipped && q.hasTurn(); {
 		next := x.queued.next
 		x.pool = q.pool.view.Load()
 		got := x.pool.pick(x.pickRequest)
 		switch {
 		case !got.full:
 			x.leaveQueue()
+			q.countTurn()
 			c := x.c
 			x.redispatch(got)
 			c.run()
@@ -100,6 +146,20 @@ func (q *queue) serve() {
 			passed++
 		}
 		x = next
+	}
+}
+
+// hasTurn reports whether a request of this queue may take a free place now.
+func (q *queue) hasTurn() bool {
+	return !q.deferred || q.pool.onlyDeferredWait() || q.pool.overtakes.Load() >= maxOvertakes
+}
+
+// countTurn is called when a request of this queue has taken a place.
+func (q *queue) countTurn() {
+	if q.deferred {
+		q.pool.overtakes.Store(0)
+	} else if q.pool.deferred.Load() > 0 {
+		q.pool.overtakes.Add(1)
 	}
 }
 
@@ -131,7 +191,11 @@ func (e *engine) wakeQueues(p *Pool) {
 // serveWaiting lets queued requests go on. It runs on the loop, outside of any exchange.
 func (w *worker) serveWaiting() {
 	w.wakePosted.Store(false)
-	for _, q := range w.queues {
-		q.serve()
+	for _, deferred := range []bool{true, false} { // a deferred queue goes on only if it has its turn
+		for _, q := range w.queues {
+			if q.deferred == deferred {
+				q.serve()
+			}
+		}
 	}
 }

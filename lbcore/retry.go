@@ -117,11 +117,14 @@ func (c *PoolConfig) pauseAfter(paused time.Duration, awaited bool) time.Duratio
 }
 
 // isAbandoned reports whether a request that has waited for a restart must not be sent any more, since its client may
-// have sent it anew. closedAfter is when the client closed its side, counted from the request. One that only
-// half-closes does so at once.
+// have sent it anew. closedAfter is when the client closed its side, counted from the request.
 func isAbandoned(repeatable bool, closedAfter time.Duration) bool {
-	return !repeatable && closedAfter >= 100*time.Millisecond
+	return !repeatable && gaveUp(closedAfter)
 }
+
+// gaveUp reports whether a client that has closed its side so long after its request has stopped waiting for the response.
+// One that only half-closes does so at once.
+func gaveUp(closedAfter time.Duration) bool { return closedAfter >= 100*time.Millisecond }
 
 // nextStep is what a request does after a failure. If only status is set, its client gets that error.
 type nextStep struct {

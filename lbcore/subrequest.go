@@ -380,11 +380,11 @@ func (p *Pool) countSubrequest() {
 // pickInTurn is pickOutside after a wait in the pool's queue. The result is full if the wait was in vain.
 func (p *Pool) pickInTurn(ctx context.Context, want pickRequest) pickResult {
 	cfg, n := p.view.Load().cfg, p.outsideSlot()
-	defer p.waiting.Add(-1)
-	if p.waiting.Add(1) > int64(*cfg.Queue) {
+	if !p.startWaiting(*cfg.Queue) {
 		n.queueFull.Add(1)
 		return pickResult{full: true}
 	}
+	defer p.stopWaiting()
 	n.queued.Add(1)
 	ctx, cancel := context.WithTimeout(ctx, cfg.QueueTimeout)
 	defer cancel()

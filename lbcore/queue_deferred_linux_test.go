@@ -1,0 +1,95 @@
+package lbcore_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+	"github.com/tandem-lb/tandem/lbcore"
+)
+
+// jam is a pool whose only place is taken, so that all further requests queue.
+type jam struct {
+	*testbed
+	worker *rawConn
+}
+
+func newJam(t *testing.T, queue int) *jam {
+	only, conns := heldBackend(t, "only")
+	j := &jam{testbed: newTestbed(t, one(only), oneLoop, maxconn(1, queue, longQueueTimeout))}
+	_, j.worker = j.keptConn(t, conns)
+	must(t, j.worker.SetDeadline(time.Now().Add(testenv.Patience)))
+	j.dial().send(post(0))
+	_, err := j.worker.request()
+	must(t, err)
+	testenv.Until(t, "the request is acknowledged", func() bool { return lbcore.Unacknowledged(j.Proxy) == 0 })
+	return j
+}
+
+// queue sends a request with a body, and waits until it has queued.
+func (j *jam) queue(method, path string) *rawConn {
+	j.t.Helper()
+	c, before := j.dial(), lbcore.Queued(j.Pool("web"))
+	c.send(method + " " + path + " HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx")
+	j.waitWaiting(before + 1)
+	return c
+}
+
+// closeAfter lets a client close its side after some time.
+func (j *jam) closeAfter(d time.Duration, c *rawConn) {
+	j.t.Helper()
+	j.advance(d)
+	must(j.t, c.CloseWrite())
+	testenv.Until(j.t, "the proxy has the FIN", c.delivered)
+	lbcore.Settle(j.Proxy)
+}
+
+// wantOrder lets the app answer each request, and checks in which order it gets those that have queued.
+func (j *jam) wantOrder(want ...string) {
+	j.t.Helper()
+	var got []string
+	for range want {
+		j.worker.send(okResponse)
+		r, err := j.worker.request()
+		must(j.t, err)
+		must(j.t, r.Body.Close())
+		got = append(got, r.URL.Path)
+	}
+	if !slices.Equal(got, want) {
+		j.t.Errorf("the app gets %v, want %v", got, want)
+	}
+}
+
+func TestAbandonedPOSTsWaitBehindRequestsWithAClient(t *testing.T) {
+	j := newJam(t, 10)
+	first := j.queue("POST", "/left1")
+	j.advance(time.Millisecond)
+	second, put := j.queue("POST", "/left2"), j.queue("PUT", "/put")
+	j.closeAfter(0, j.queue("POST", "/half-closed"))
+	j.queue("POST", "/waits")
+	j.closeAfter(time.Second, second)
+	j.closeAfter(0, first)
+	j.closeAfter(0, put)
+	j.queue("POST", "/retry")
+	j.wantOrder("/put", "/half-closed", "/waits", "/retry", "/left1", "/left2")
+}
+
+func TestAbandonedPOSTsDoNotFillTheQueueOfTheOthers(t *testing.T) {
+	j := newJam(t, 2)
+	for i := range 3 {
+		j.closeAfter(time.Second, j.queue("POST", fmt.Sprint("/left", i)))
+	}
+	j.queue("POST", "/waits")
+	j.wantOrder("/left2", "/waits", "/left0", "/left1") // the third found the deferred queue full
+}
+
+func TestAnAbandonedPOSTIsSentThoughOthersAlwaysWait(t *testing.T) {
+	j := newJam(t, 100)
+	j.closeAfter(time.Second, j.queue("POST", "/left"))
+	for range 100 {
+		j.queue("POST", "/waits")
+	}
+	j.wantOrder(slices.Insert(slices.Repeat([]string{"/waits"}, 100), 16, "/left")...)
+}
