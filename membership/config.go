@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 )
 
 // DefaultPort is the gossip port, TCP and UDP. Docker Swarm and MetalLB use the same one.
@@ -432,19 +433,14 @@ func addrsOf(wanted func(net.Interface) bool) ([]netip.Prefix, error) {
 	if err != nil {
 		return nil, err
 	}
+	addrs, err := hostnet.Addrs()
 	var own []netip.Prefix
 	for _, i := range ifs {
-		addrs, err := i.Addrs()
-		if err != nil || i.Flags&net.FlagUp == 0 || !wanted(i) {
-			continue
-		}
-		for _, a := range addrs {
-			if p, err := netip.ParsePrefix(a.String()); err == nil {
-				own = append(own, netip.PrefixFrom(p.Addr().Unmap(), p.Bits()))
-			}
+		if i.Flags&net.FlagUp != 0 && wanted(i) {
+			own = append(own, addrs[i.Index]...)
 		}
 	}
-	return own, nil
+	return own, err
 }
 
 // seed is an address, or a name that means all its addresses.

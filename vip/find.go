@@ -6,6 +6,8 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 )
 
 // Find returns the interface for addr: it is up, is not a loopback, and has an address in addr's
@@ -35,21 +37,12 @@ func interfaces() ([]candidate, error) {
 	if err != nil {
 		return nil, err
 	}
+	addrs, err := hostnet.Addrs()
 	var all []candidate
 	for _, ifi := range ifis {
-		addrs, err := ifi.Addrs()
-		if err != nil {
-			continue // it went away meanwhile
-		}
-		c := candidate{Interface: ifi}
-		for _, a := range addrs {
-			if p, err := netip.ParsePrefix(a.String()); err == nil {
-				c.addrs = append(c.addrs, p)
-			}
-		}
-		all = append(all, c)
+		all = append(all, candidate{ifi, addrs[ifi.Index]})
 	}
-	return all, nil
+	return all, err
 }
 
 // choose is Find without the system.

@@ -11,14 +11,14 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
 // Hosts lists the other hosts on an interface's segment, of both families, as the kernel knows them.
 type Hosts struct {
-	Gateways   []netip.Addr // next hops of default routes by this interface
+	Gateways   []netip.Addr // next hops of the best default route of each family by this interface
 	Answered   []netip.Addr // the kernel knows their hardware addresses, or did
 	Unanswered []netip.Addr // they have recently not answered the kernel
 }
@@ -28,42 +28,27 @@ type Hosts struct {
 // family by default). If the table changes while it is read, some entries may be missing.
 func SegmentHosts(ifi Interface) (Hosts, error) {
 	var h Hosts
-	neighbours, err := netlink.NeighList(ifi.Index, netlink.FAMILY_ALL)
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+	neighbours, err := hostnet.Neighbours(ifi.Index)
+	if err != nil {
 		return Hosts{}, fmt.Errorf("%s: listing neighbours: %w", ifi.Name, err)
 	}
 	for _, n := range neighbours {
-		addr, ok := netip.AddrFromSlice(n.IP)
 		switch {
-		case !ok || n.State&unix.NUD_NOARP != 0: // multicast and loopback need no request
+		case n.State&unix.NUD_NOARP != 0: // multicast and loopback need no request
 		case n.State&(unix.NUD_INCOMPLETE|unix.NUD_FAILED) != 0:
-			h.Unanswered = append(h.Unanswered, addr.Unmap())
-		case len(n.HardwareAddr) > 0:
-			h.Answered = append(h.Answered, addr.Unmap())
+			h.Unanswered = append(h.Unanswered, n.Addr)
+		case len(n.MAC) > 0:
+			h.Answered = append(h.Answered, n.Addr)
 		}
 	}
-	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		routes, err := netlink.RouteListFiltered(family, &netlink.Route{LinkIndex: ifi.Index}, netlink.RT_FILTER_OIF)
-		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
-			return Hosts{}, fmt.Errorf("%s: listing routes: %w", ifi.Name, err)
-		}
-		for _, r := range routes {
-			if gateway, ok := netip.AddrFromSlice(r.Gw); ok && isDefault(r) {
-				h.Gateways = append(h.Gateways, gateway.Unmap())
+	for _, distant := range []netip.Addr{hostnet.Distant4, hostnet.Distant6} {
+		for _, hop := range hostnet.NextHops(distant, ifi.Index) {
+			if hop.Gateway.IsValid() {
+				h.Gateways = append(h.Gateways, hop.Gateway)
 			}
 		}
 	}
 	return h, nil
-}
-
-// isDefault reports whether r is a default route. The library gives it no destination, or one of 0
-// bits.
-func isDefault(r netlink.Route) bool {
-	if r.Dst == nil {
-		return true
-	}
-	bits, _ := r.Dst.Mask.Size()
-	return bits == 0
 }
 
 // ReleaseAll removes what a Tandem that no longer runs left in the network namespace of the calling
@@ -122,11 +107,11 @@ func bootClock() time.Duration {
 
 // KnownMACs returns the hardware addresses that the kernel has for the hosts of a segment. It sends nothing.
 func KnownMACs(ifi Interface) map[netip.Addr]net.HardwareAddr {
-	neighbours, _ := netlink.NeighList(ifi.Index, netlink.FAMILY_ALL) // after an error, fewer are known
+	neighbours, _ := hostnet.Neighbours(ifi.Index) // after an error, fewer are known
 	macs := make(map[netip.Addr]net.HardwareAddr)
 	for _, n := range neighbours {
-		if addr, ok := netip.AddrFromSlice(n.IP); ok && isStation(n.HardwareAddr) {
-			macs[addr.Unmap()] = n.HardwareAddr
+		if isStation(n.MAC) {
+			macs[n.Addr] = n.MAC
 		}
 	}
 	return macs

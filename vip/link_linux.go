@@ -13,6 +13,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
@@ -25,6 +26,7 @@ type kernelLink struct {
 	forms   atomic.Pointer[map[netip.Addr]Form]
 	handle  *netlink.Handle   // for requests
 	changes *nl.NetlinkSocket // for notifications; open from the start so that none is missed
+	table   *hostnet.NeighbourTable
 	watched atomic.Bool
 	known   stateCache
 
@@ -52,7 +54,13 @@ func OpenLink(ifi Interface) (Link, error) {
 		handle.Close()
 		return nil, fmt.Errorf("vip: subscribing to netlink: %w", err)
 	}
-	l := &kernelLink{ifi: ifi, handle: handle, changes: changes}
+	table, err := hostnet.OpenNeighbourTable(netlinkTimeout)
+	if err != nil {
+		handle.Close()
+		changes.Close()
+		return nil, fmt.Errorf("vip: opening netlink: %w", err)
+	}
+	l := &kernelLink{ifi: ifi, handle: handle, changes: changes, table: table}
 	l.index.Store(int64(ifi.Index))
 	return l, nil
 }
@@ -298,15 +306,14 @@ func (l *kernelLink) Neighbours(ctx context.Context) ([]Station, error) {
 		return nil, err
 	}
 	defer l.mu.RUnlock()
-	list, err := l.handle.NeighList(int(l.index.Load()), netlink.FAMILY_ALL)
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+	list, err := l.table.Of(int(l.index.Load()))
+	if err != nil {
 		return nil, l.wrap("listing neighbours", err)
 	}
 	var all []Station
 	for _, n := range list {
-		addr, ok := netip.AddrFromSlice(n.IP)
-		if ok && n.State&(unix.NUD_NOARP|unix.NUD_FAILED|unix.NUD_INCOMPLETE) == 0 && isStation(n.HardwareAddr) {
-			all = append(all, Station{MAC: [6]byte(n.HardwareAddr), Addr: addr.Unmap()})
+		if n.State&(unix.NUD_NOARP|unix.NUD_FAILED|unix.NUD_INCOMPLETE) == 0 && isStation(n.MAC) {
+			all = append(all, Station{MAC: [6]byte(n.MAC), Addr: n.Addr})
 		}
 	}
 	return all, nil
@@ -422,6 +429,7 @@ func (l *kernelLink) Close() error {
 	}
 	l.closed = true
 	l.changes.Close()
+	l.table.Close()
 	l.handle.Close()
 	return nil
 }
@@ -473,29 +481,29 @@ func removeLeased(vips []netip.Addr, all bool) (did []string, err error) {
 	if len(vips) == 0 && !all {
 		return nil, nil
 	}
-	links, err := netlink.LinkList()
+	addrs, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
-		return nil, fmt.Errorf("listing interfaces: %w", err)
+		return nil, fmt.Errorf("listing addresses: %w", err)
 	}
 	var errs []error
-	for _, dev := range links {
-		addrs, err := netlink.AddrList(dev, netlink.FAMILY_ALL)
-		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
-			errs = append(errs, fmt.Errorf("listing addresses of %s: %w", dev.Attrs().Name, err))
+	for _, a := range addrs {
+		ip, _ := netip.AddrFromSlice(a.IP)
+		ip = ip.Unmap()
+		bits, _ := a.Mask.Size()
+		single, deprecated := bits == ip.BitLen(), a.PreferedLft == 0
+		named, alike := slices.Contains(vips, ip) && (single || deprecated), all && deprecated && (single || ip.Is4())
+		if !named && !alike || leaseOf(a.ValidLft) == 0 {
+			continue
 		}
-		for _, a := range addrs {
-			ip, _ := netip.AddrFromSlice(a.IP)
-			ip = ip.Unmap()
-			bits, _ := a.Mask.Size()
-			single, deprecated := bits == ip.BitLen(), a.PreferedLft == 0
-			named, alike := slices.Contains(vips, ip) && (single || deprecated), all && deprecated && (single || ip.Is4())
-			if !named && !alike || leaseOf(a.ValidLft) == 0 {
-				continue
-			}
-			if err := netlink.AddrDel(dev, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
-				errs = append(errs, fmt.Errorf("%s: deleting %s: %w", dev.Attrs().Name, ip, err))
-				continue
-			}
+		dev, err := netlink.LinkByIndex(a.LinkIndex)
+		if err == nil {
+			err = netlink.AddrDel(dev, &a)
+		}
+		switch {
+		case isGone(err):
+		case err != nil && !errors.Is(err, unix.EADDRNOTAVAIL):
+			errs = append(errs, fmt.Errorf("deleting %s: %w", ip, err))
+		default:
 			did = append(did, fmt.Sprintf("removed address %s from %s", ip, dev.Attrs().Name))
 		}
 	}

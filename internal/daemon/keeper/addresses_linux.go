@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -174,9 +174,9 @@ func (g *group) addressNow() netip.Addr {
 	if g.addr.IsValid() {
 		last = g.addr
 	}
-	dev, err := net.InterfaceByIndex(was.Index) // finds the interface even if it was renamed
+	dev, err := hostnet.LinkByIndex(was.Index) // finds the interface even if it was renamed
 	if err != nil {
-		dev, err = net.InterfaceByName(was.Name) // finds an interface that was deleted and created again
+		dev, err = hostnet.LinkByName(was.Name) // finds an interface that was deleted and created again
 	}
 	if err != nil {
 		return netip.Addr{}
@@ -185,7 +185,8 @@ func (g *group) addressNow() netip.Addr {
 	if err != nil {
 		return g.addr // the addresses cannot be read, so assume that they have not changed
 	}
-	now := vip.Interface{Name: dev.Name, Index: dev.Index, MAC: dev.HardwareAddr, Own: withoutVIPs(addrs, g.iface.vips)}
+	own := slices.DeleteFunc(addrs, func(p netip.Prefix) bool { return slices.Contains(g.iface.vips, p.Addr()) })
+	now := vip.Interface{Name: dev.Name, Index: dev.Index, MAC: dev.HardwareAddr, Own: own}
 	for _, fits := range []func(netip.Prefix) bool{ // in order of preference
 		func(p netip.Prefix) bool { return p.Addr() == last },
 		func(p netip.Prefix) bool { return p.Contains(virtual) },
@@ -204,16 +205,6 @@ func (g *group) addressNow() netip.Addr {
 	}
 	g.iface.ifi.Store(&now)
 	return now.Addr.Addr()
-}
-
-// withoutVIPs converts an interface's addresses to prefixes, leaving out the VIPs.
-func withoutVIPs(addrs []net.Addr, vips []netip.Addr) (own []netip.Prefix) {
-	for _, a := range addrs {
-		if p, err := netip.ParsePrefix(a.String()); err == nil && !slices.Contains(vips, p.Addr().Unmap()) {
-			own = append(own, netip.PrefixFrom(p.Addr().Unmap(), p.Bits()))
-		}
-	}
-	return own
 }
 
 // moveTo switches this node to a new address of its own. The peers learn it from the next advert. The control process

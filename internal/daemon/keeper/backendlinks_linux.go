@@ -3,17 +3,15 @@ package keeper
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
+	"errors"
 	"maps"
 	"net"
 	"net/netip"
 	"slices"
 	"sync/atomic"
-	"syscall"
 	"time"
 
-	"github.com/mdlayher/netlink"
-	"golang.org/x/sys/unix"
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 )
 
 // This file watches the interfaces through which the healthy backends are reached. Health checks take seconds to notice
@@ -74,11 +72,19 @@ func (b *backendLinks) run(ctx context.Context, emit func(event)) {
 		case <-expires:
 		}
 		backends := b.backends.Load()
-		links, err := hostLinks()
-		if backends == nil || err != nil {
+		if backends == nil {
 			continue
 		}
-		if now := routes.lost(time.Now(), *backends, links, sourceFor); !slices.Equal(now, lost) {
+		sources := make(map[netip.Addr]netip.Addr)
+		for _, backend := range *backends {
+			sources[backend] = sourceFor(backend)
+		}
+		links, err := hostLinks(slices.Collect(maps.Values(sources)), routes.links())
+		if err != nil {
+			continue
+		}
+		source := func(backend netip.Addr) netip.Addr { return sources[backend] }
+		if now := routes.lost(time.Now(), *backends, links, source); !slices.Equal(now, lost) {
 			lost = now
 			emit(linksLost(lost))
 		}
@@ -110,6 +116,14 @@ type backendRoute struct {
 	// guestBridge is the value of hostLink.guestBridge from when the interface was last up. The current value would
 	// mislead: a bridge whose uplink was removed looks as if it served only local guests.
 	guestBridge bool
+}
+
+// links returns the name of the interface of each route.
+func (r *backendRoutes) links() (names []string) {
+	for _, route := range *r {
+		names = append(names, route.link)
+	}
+	return names
 }
 
 // lost updates r, and returns the sorted names of the interfaces that lead to backends and are down or deleted. The
@@ -150,75 +164,44 @@ func (r *backendRoutes) lost(
 	return slices.Compact(lost)
 }
 
-// hostLinks lists this host's interfaces with their addresses. It reads the addresses in a single netlink dump, whereas
-// net.Interface.Addrs would repeat that dump for every interface.
-func hostLinks() (links []hostLink, _ error) {
-	interfaces, err := net.Interfaces()
+// hostLinks returns the interfaces that have one of these addresses, or one of these names.
+func hostLinks(sources []netip.Addr, names []string) (links []hostLink, _ error) {
+	prefixes, err := hostnet.Addrs()
 	if err != nil {
 		return nil, err
 	}
-	dump, err := syscall.NetlinkRIB(unix.RTM_GETADDR, unix.AF_UNSPEC)
-	if err != nil {
-		return nil, err
-	}
-	messages, err := syscall.ParseNetlinkMessage(dump)
-	addrs := make(map[int][]netip.Addr)
-	for _, m := range messages {
-		attrs, _ := syscall.ParseNetlinkRouteAttr(&m) // the message that ends the dump has no attributes
-		for _, a := range attrs {
-			isAddress := a.Attr.Type == unix.IFA_ADDRESS || a.Attr.Type == unix.IFA_LOCAL
-			if addr, ok := netip.AddrFromSlice(a.Value); ok && isAddress {
-				index := int(binary.NativeEndian.Uint32(m.Data[4:])) // ifa_index in struct ifaddrmsg
-				addrs[index] = append(addrs[index], addr)
+	add := func(l *hostnet.Link, failed error) {
+		switch {
+		case errors.Is(failed, hostnet.ErrNoInterface):
+		case failed != nil:
+			err = failed
+		case !slices.ContainsFunc(links, func(known hostLink) bool { return known.name == l.Name }):
+			link := hostLink{name: l.Name, up: l.Flags&net.FlagRunning != 0, guestBridge: isGuestBridge(l)}
+			for _, p := range prefixes[l.Index] {
+				link.addrs = append(link.addrs, p.Addr())
 			}
+			links = append(links, link)
 		}
 	}
-	bridges := guestBridges()
-	for _, ifi := range interfaces {
-		links = append(links, hostLink{ifi.Name, ifi.Flags&net.FlagRunning != 0, addrs[ifi.Index], bridges[ifi.Index]})
+	for _, index := range slices.Sorted(maps.Keys(prefixes)) {
+		if slices.ContainsFunc(prefixes[index], func(p netip.Prefix) bool { return slices.Contains(sources, p.Addr()) }) {
+			add(hostnet.LinkByIndex(index))
+		}
+	}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		add(hostnet.LinkByName(name))
 	}
 	return links, err
 }
 
-// guestBridges returns the interface indexes of the bridges that connect only local containers and virtual machines.
-// All ports of such a bridge are veth or tun/tap devices.
-func guestBridges() map[int]bool {
-	// If the dump fails, the result is empty, and bridges are treated like any other interface.
-	dump, _ := syscall.NetlinkRIB(unix.RTM_GETLINK, unix.AF_UNSPEC)
-	messages, _ := syscall.ParseNetlinkMessage(dump)
-	bridges := make(map[int]bool)
-	hasUplink := make(map[int]bool)
-	for _, m := range messages {
-		switch kind, master := kindAndMaster(&m); kind {
-		case "bridge":
-			bridges[int(binary.NativeEndian.Uint32(m.Data[4:]))] = true // ifi_index in struct ifinfomsg
-		case "veth", "tun":
-		default:
-			hasUplink[master] = true
-		}
+// isGuestBridge reports whether l is a bridge that connects only local containers and virtual machines. If its ports
+// cannot be read, it is treated like any other interface.
+func isGuestBridge(l *hostnet.Link) bool {
+	if l.Kind != "bridge" {
+		return false
 	}
-	maps.DeleteFunc(bridges, func(index int, _ bool) bool { return hasUplink[index] })
-	return bridges
-}
-
-// kindAndMaster parses a netlink link message. It returns the interface's kind, such as "bridge" or "veth", and the
-// index of the interface's master device. The kind of a physical interface is empty.
-func kindAndMaster(m *syscall.NetlinkMessage) (kind string, master int) {
-	attrs, _ := syscall.ParseNetlinkRouteAttr(m)
-	for _, a := range attrs {
-		switch a.Attr.Type {
-		case unix.IFLA_MASTER:
-			master = int(binary.NativeEndian.Uint32(a.Value))
-		case unix.IFLA_LINKINFO:
-			infos, _ := netlink.UnmarshalAttributes(a.Value)
-			for _, info := range infos {
-				if info.Type == unix.IFLA_INFO_KIND {
-					kind = unix.ByteSliceToString(info.Data)
-				}
-			}
-		}
-	}
-	return kind, master
+	ports, err := hostnet.Ports(l.Index)
+	return err == nil && !slices.ContainsFunc(ports, func(p *hostnet.Link) bool { return p.Kind != "veth" && p.Kind != "tuntap" })
 }
 
 // sourceFor returns the source address that the kernel would use to reach a host, or the zero Addr if there is no

@@ -74,8 +74,8 @@ func TestABridgeOfGuestsIsMissedOnlyWithTheLastBackend(t *testing.T) {
 }
 
 func TestTheLoopbackInterfaceLeadsToLocalBackends(t *testing.T) {
-	links, err := hostLinks()
 	source := sourceFor(netip.MustParseAddr("127.0.0.2"))
+	links, err := hostLinks([]netip.Addr{source}, []string{"lo", "deleted0"})
 	if i := slices.IndexFunc(links, func(l hostLink) bool { return slices.Contains(l.addrs, source) }); err != nil || i < 0 || links[i].name != "lo" || !links[i].up {
 		t.Errorf("from %v, with %v, %v", source, links, err)
 	}

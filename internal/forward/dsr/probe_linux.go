@@ -14,6 +14,7 @@ import (
 
 	"github.com/mdlayher/packet"
 	"github.com/tandem-lb/tandem/internal/forward/segment"
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 )
@@ -62,7 +63,7 @@ func Probe(ctx context.Context, device string, own netip.Addr, backend net.Hardw
 // listenForResets opens a socket for the TCP segments to a port. An ordinary socket would not see them: this node may
 // have the VIP too, and the IP stack drops packets that come from one of its own addresses.
 func listenForResets(device string, to netip.AddrPort) (*packet.Conn, error) {
-	ifi, err := net.InterfaceByName(device)
+	ifi, err := hostnet.LinkByName(device)
 	if err != nil {
 		return nil, err
 	}
@@ -81,5 +82,5 @@ func listenForResets(device string, to netip.AddrPort) (*packet.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return packet.Listen(ifi, packet.Datagram, etherType, &packet.Config{Filter: filter})
+	return packet.Listen(&ifi.Interface, packet.Datagram, etherType, &packet.Config{Filter: filter})
 }

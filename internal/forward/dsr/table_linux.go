@@ -6,13 +6,13 @@ import (
 	"hash/fnv"
 	"maps"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/forward/slots"
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 )
 
@@ -88,7 +88,7 @@ func Open(cfg Config) (*Table, error) {
 	if len(cfg.VIPs) == 0 || len(cfg.VIPs) > maxVIPs || len(cfg.Services) == 0 || len(cfg.Services) > maxServices {
 		return nil, fmt.Errorf("forwarding: %d VIPs and %d services; 1 to %d are allowed", len(cfg.VIPs), len(cfg.Services), maxServices)
 	}
-	ifi, err := net.InterfaceByName(cfg.Device)
+	ifi, err := hostnet.LinkByName(cfg.Device)
 	if err != nil {
 		return nil, fmt.Errorf("forwarding: device %s: %w", cfg.Device, err)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/mdlayher/packet"
 	"github.com/tandem-lb/tandem/internal/forward/segment"
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"golang.org/x/net/bpf"
@@ -161,7 +162,7 @@ type prober struct {
 }
 
 func newProber(device string, req ProbeRequest) (*prober, error) {
-	ifi, err := net.InterfaceByName(device)
+	ifi, err := hostnet.LinkByName(device)
 	if err != nil {
 		return nil, fmt.Errorf("device %s: %w", device, err)
 	}
@@ -170,7 +171,7 @@ func newProber(device string, req ProbeRequest) (*prober, error) {
 		return nil, err
 	}
 	p := &prober{req: req, index: ifi.Index, own: ifi.HardwareAddr, nonce: rand.Uint32(), buf: make([]byte, 2048)}
-	if p.wire, err = packet.Listen(ifi, packet.Raw, etherType, &packet.Config{Filter: filter}); err != nil {
+	if p.wire, err = packet.Listen(&ifi.Interface, packet.Raw, etherType, &packet.Config{Filter: filter}); err != nil {
 		return nil, fmt.Errorf("packet socket on %s (this needs CAP_NET_RAW): %w", device, err)
 	}
 	if p.raw, err = openRawIP(); err != nil {
@@ -310,7 +311,7 @@ const reflectPrefix = TablePrefix + "probe_"
 //
 //	ip saddr FROM ip daddr TO tcp sport PORT tcp dport PORT counter fwd ip to FROM device DEVICE
 func openReflect(device string, req ProbeRequest) (*Table, error) {
-	ifi, err := net.InterfaceByName(device)
+	ifi, err := hostnet.LinkByName(device)
 	if err != nil {
 		return nil, fmt.Errorf("handover: device %s: %w", device, err)
 	}

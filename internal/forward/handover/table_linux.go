@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"hash/fnv"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"github.com/tandem-lb/tandem/internal/sys/sockdiag"
 )
@@ -177,7 +177,7 @@ func (t *Table) add(ctx context.Context, set string, flows []Flow) error {
 }
 
 func (kernel) forward(t *Table, cfg Config) error {
-	ifi, err := net.InterfaceByName(cfg.Device)
+	ifi, err := hostnet.LinkByName(cfg.Device)
 	if err != nil {
 		return fmt.Errorf("handover: device %s: %w", cfg.Device, err)
 	}

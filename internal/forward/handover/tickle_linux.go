@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"golang.org/x/sys/unix"
 )
 
@@ -42,7 +42,7 @@ func NewTickler(cfg TicklerConfig) (*Tickler, error) {
 	if cfg.Rate < 1 || cfg.Rate > 1_000_000 {
 		return nil, fmt.Errorf("handover: %d tickles in a second; 1 to 1,000,000 are allowed", cfg.Rate)
 	}
-	ifi, err := net.InterfaceByName(cfg.Device)
+	ifi, err := hostnet.LinkByName(cfg.Device)
 	if err != nil {
 		return nil, fmt.Errorf("handover: device %s: %w", cfg.Device, err)
 	}

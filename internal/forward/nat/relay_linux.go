@@ -4,10 +4,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 )
 
@@ -92,7 +92,7 @@ func restoreAcceptLocal(conn *nft.Conn, table string) error {
 		return nil
 	}
 	for key := range keys {
-		if ifi, gone := net.InterfaceByIndex(int(binary.NativeEndian.Uint32([]byte(key)))); gone == nil {
+		if ifi, gone := hostnet.LinkByIndex(int(binary.NativeEndian.Uint32([]byte(key)))); gone == nil {
 			err = errors.Join(err, setDevconf(ifi.Index, devconfAcceptLocal, 0))
 		}
 	}

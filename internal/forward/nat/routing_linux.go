@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/mdlayher/netlink"
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"golang.org/x/sys/unix"
 )
@@ -199,7 +199,7 @@ func removeTables(conn *nft.Conn, unwanted func(name string) bool) (removed []st
 		return nil, err
 	}
 	for _, o := range opened {
-		ifi, gone := net.InterfaceByIndex(o.index)
+		ifi, gone := hostnet.LinkByIndex(o.index)
 		if gone != nil || slices.Contains(needed, o) || isRouter(o.family) || sysctl(forwardingPath(o.family, ifi.Name)) <= 0 {
 			continue
 		}

@@ -3,6 +3,7 @@ package iproute
 import (
 	"net/netip"
 
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"golang.org/x/sys/unix"
 )
 
@@ -11,10 +12,10 @@ import (
 func HasDefault(from netip.Addr) (bool, error) {
 	const discard = 9 // any port
 	family, level, transparent := unix.AF_INET6, unix.SOL_IPV6, unix.IPV6_TRANSPARENT
-	var source, distant unix.Sockaddr = &unix.SockaddrInet6{Addr: from.As16()}, &unix.SockaddrInet6{Addr: distant6, Port: discard}
+	var source, distant unix.Sockaddr = &unix.SockaddrInet6{Addr: from.As16()}, &unix.SockaddrInet6{Addr: hostnet.Distant6.As16(), Port: discard}
 	if from.Is4() {
 		family, level, transparent = unix.AF_INET, unix.SOL_IP, unix.IP_TRANSPARENT
-		source, distant = &unix.SockaddrInet4{Addr: from.As4()}, &unix.SockaddrInet4{Addr: distant4, Port: discard}
+		source, distant = &unix.SockaddrInet4{Addr: from.As4()}, &unix.SockaddrInet4{Addr: hostnet.Distant4.As4(), Port: discard}
 	}
 	fd, err := unix.Socket(family, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -32,6 +33,3 @@ func HasDefault(from netip.Addr) (bool, error) {
 	}
 	return err == nil, err
 }
-
-// These are set aside for benchmarks (RFC 2544, RFC 5180), so hardly any host has a route of their own for them.
-var distant4, distant6 = [4]byte{198, 19, 255, 254}, [16]byte{0x20, 0x01, 0x00, 0x02, 15: 1}

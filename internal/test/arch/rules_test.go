@@ -14,7 +14,7 @@ var ownership = []struct {
 	owners  []string // folders, or single files
 	why     string
 }{
-	{"github.com/vishvananda/netlink", []string{"vip/link_linux.go", "vip/hosts_linux.go", "vip/*_test.go", "internal/tools/demo/*_test.go", "internal/forward/handover/*_test.go", "internal/forward/dsr/*_test.go", "internal/lab"}, "its errnos and global handle are wrapped once; tests of the kernel look for themselves"},
+	{"github.com/vishvananda/netlink", []string{"vip/link_linux.go", "internal/sys/hostnet", "vip/*_test.go", "internal/tools/demo/*_test.go", "internal/forward/handover/*_test.go", "internal/forward/dsr/*_test.go", "internal/lab"}, "its errnos and global handle are wrapped once; tests of the kernel look for themselves"},
 	{"github.com/vishvananda/netns", []string{"internal/lab", "vip/*_test.go", "internal/tools/demo/*_test.go"}, "only the lab enters namespaces"},
 	{"github.com/mdlayher/arp", []string{"vip", "internal/test/kit"}, "one place writes ARP; a test plays a fabric"},
 	{"github.com/mdlayher/ndp", []string{"vip"}, "one place writes NDP"},

@@ -20,6 +20,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"golang.org/x/net/icmp"
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
@@ -92,23 +93,18 @@ func interfacesHere(f *Facts) (all []Interface) {
 	if err != nil {
 		f.Unknown = append(f.Unknown, "network interfaces: "+err.Error())
 	}
-	way := defaultInterface(readText("/proc/net/route"))
+	addrs, _ := hostnet.Addrs() // the interfaces then seem to have none
+	way := defaultHop()
 	for _, i := range ifs {
 		if i.Flags&net.FlagLoopback != 0 {
 			continue
 		}
 		conf := func(of, key string) int { return readInt(filepath.Join("/proc/sys/net/ipv4/conf", of, key)) }
 		out := Interface{
-			Name: i.Name, MAC: i.HardwareAddr.String(), Up: i.Flags&net.FlagUp != 0, MTU: i.MTU, Default: i.Name == way,
+			Name: i.Name, MAC: i.HardwareAddr.String(), Up: i.Flags&net.FlagUp != 0, MTU: i.MTU, Default: i.Index == way.Index, Addrs: addrs[i.Index],
 			Carrier:  readText(filepath.Join("/sys/class/net", i.Name, "carrier")) != "0" && i.Flags&net.FlagRunning != 0,
 			RPFilter: max(conf("all", "rp_filter"), conf(i.Name, "rp_filter")),
 			ProxyARP: conf("all", "proxy_arp")+conf(i.Name, "proxy_arp") > 0,
-		}
-		addrs, _ := i.Addrs()
-		for _, a := range addrs {
-			if p, err := netip.ParsePrefix(a.String()); err == nil {
-				out.Addrs = append(out.Addrs, p)
-			}
 		}
 		all = append(all, out)
 	}
@@ -141,19 +137,12 @@ func parseRules(dump []byte) (all []netip.Prefix) {
 	return all
 }
 
-// defaultInterface returns the interface of the default route.
-func defaultInterface(table string) (name string) {
-	eachRoute(table, func(cells []string) { name = cmp.Or(name, cells[0]) })
-	return name
-}
-
-// eachRoute calls do with each default route of /proc/net/route: interface, destination, gateway, …
-func eachRoute(table string, do func(cells []string)) {
-	for line := range strings.Lines(table) {
-		if cells := strings.Fields(line); len(cells) > 7 && cells[1] == "00000000" && cells[7] == "00000000" {
-			do(cells)
-		}
+// defaultHop returns where the default route of IPv4 leads; the zero value if there is none.
+func defaultHop() hostnet.NextHop {
+	if hops := hostnet.NextHops(hostnet.Distant4, 0); len(hops) > 0 {
+		return hops[0]
 	}
+	return hostnet.NextHop{}
 }
 
 func capsHere() uint64 {

@@ -33,10 +33,6 @@ func TestTablesOfTheKernelAreRead(t *testing.T) {
 	if len(got) != 1 || got[0].addr != netip.MustParseAddrPort("[::1]:7946") || got[0].inode != "77" || got[0].network != "tcp" {
 		t.Errorf("read %+v", got)
 	}
-	const routes = "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\neth1\t002AA8C0\t0\t1\t0\t0\t0\t00FFFFFF\neth0\t00000000\t010000A0\t3\t0\t0\t0\t00000000\n"
-	if got := defaultInterface(routes); got != "eth0" {
-		t.Errorf("the default route leaves by %q", got)
-	}
 }
 
 func TestSourcesWithRoutesOfTheirOwnAreFound(t *testing.T) {

@@ -57,7 +57,7 @@ func Home(name string) (Interface, netip.Prefix, error) {
 // Free returns the highest free address of a subnet, as far as ARP shows within the given time. It needs the right to
 // send ARP.
 func Free(ctx context.Context, i Interface, subnet netip.Prefix, wait time.Duration) (netip.Addr, error) {
-	gateway := gatewayOf(readText("/proc/net/route"))
+	gateway := defaultHop().Gateway
 	var ask []netip.Addr
 	for a := last(subnet).Prev(); len(ask) < candidates && a != subnet.Masked().Addr(); a = a.Prev() {
 		if a != gateway && !slices.ContainsFunc(i.Addrs, func(p netip.Prefix) bool { return p.Addr() == a }) {
@@ -105,15 +105,4 @@ func Taken(ctx context.Context, name string, addrs []netip.Addr, wait time.Durat
 		}
 	})
 	return taken, err
-}
-
-// gatewayOf reads the gateway of the default route from /proc/net/route.
-func gatewayOf(table string) netip.Addr {
-	var gateway netip.Addr
-	eachRoute(table, func(cells []string) {
-		if a, ok := parseHexAddr(cells[2]); ok {
-			gateway = cmp.Or(gateway, a)
-		}
-	})
-	return gateway
 }

@@ -17,6 +17,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"golang.org/x/sys/unix"
 )
@@ -56,10 +57,13 @@ func (d *Injector) CutLinks(last time.Duration) error {
 	if err != nil {
 		return fmt.Errorf("find the interfaces: %w", err)
 	}
+	addrs, err := hostnet.Addrs()
+	if err != nil {
+		return fmt.Errorf("find the addresses: %w", err)
+	}
 	return d.table(last, func(b *nft.Batch, table string) {
 		for _, i := range all {
-			addrs, err := i.Addrs()
-			if err != nil || len(addrs) == 0 || i.Flags&net.FlagLoopback != 0 || i.Flags&net.FlagUp == 0 {
+			if len(addrs[i.Index]) == 0 || i.Flags&net.FlagLoopback != 0 || i.Flags&net.FlagUp == 0 {
 				continue
 			}
 			for name, hook := range map[string]uint32{"in": unix.NF_NETDEV_INGRESS, "out": unix.NF_NETDEV_EGRESS} {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/sys/alarm"
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"github.com/tandem-lb/tandem/internal/sys/rawudp"
 	"github.com/tandem-lb/tandem/internal/sys/subnets"
 )
@@ -161,7 +162,7 @@ func (s *udpSocket) Reply(b []byte, to netip.AddrPort) {
 func write(fd uintptr, only4 bool, b []byte, to netip.AddrPort) error {
 	scope := uint32(0)
 	if zone := to.Addr().Zone(); zone != "" {
-		ifi, err := net.InterfaceByName(zone)
+		ifi, err := hostnet.LinkByName(zone)
 		if err != nil {
 			return err
 		}
@@ -174,14 +175,14 @@ func write(fd uintptr, only4 bool, b []byte, to netip.AddrPort) error {
 }
 
 func (s *udpSocket) Join(ifname string, group netip.Addr) error {
-	ifi, err := net.InterfaceByName(ifname)
+	ifi, err := hostnet.LinkByName(ifname)
 	if err != nil {
 		return err
 	}
 	if group == helloGroup6 {
-		return s.joinHello6(ifi)
+		return s.joinHello6(&ifi.Interface)
 	}
-	return s.joinHello(ifi)
+	return s.joinHello(&ifi.Interface)
 }
 
 // joinHello6 is joinHello for helloGroup6.
@@ -305,7 +306,7 @@ func (r *receiver) from() netip.AddrPort {
 	}
 	if id != r.scope {
 		r.scope, r.zone = id, strconv.Itoa(int(id))
-		if ifi, err := net.InterfaceByIndex(int(id)); err == nil {
+		if ifi, err := hostnet.LinkByIndex(int(id)); err == nil {
 			r.zone = ifi.Name
 		}
 	}

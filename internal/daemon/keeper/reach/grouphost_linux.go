@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -65,7 +66,7 @@ func (h *groupHost) Prepare(_ context.Context, ports []status.Port) ([]Endpoint,
 	h.local = local
 	macs := make(map[int]net.HardwareAddr) // that of a bond may change at any time
 	for _, ifi := range h.site.Interfaces {
-		now, err := net.InterfaceByIndex(ifi.Index)
+		now, err := hostnet.LinkByIndex(ifi.Index)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", ifi.Name, err)
 		}

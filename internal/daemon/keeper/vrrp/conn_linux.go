@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
@@ -36,7 +37,7 @@ type Endpoint struct {
 // FindEndpoint chooses an address of the interface that is none of the VIPs. hosts are the addresses of all routers, and
 // may include this host's; if there are none, adverts are multicast.
 func FindEndpoint(iface string, is6 bool, hosts, vips []netip.Addr) (Endpoint, error) {
-	ifi, err := net.InterfaceByName(iface)
+	ifi, err := hostnet.LinkByName(iface)
 	if err != nil {
 		return Endpoint{}, fmt.Errorf("there is no interface %s", iface)
 	}
@@ -44,12 +45,11 @@ func FindEndpoint(iface string, is6 bool, hosts, vips []netip.Addr) (Endpoint, e
 	if err != nil {
 		return Endpoint{}, err
 	}
-	e := Endpoint{Interface: *ifi, Peers: slices.Clone(hosts)}
+	e := Endpoint{Interface: ifi.Interface, Peers: slices.Clone(hosts)}
 	linkLocal := is6 && (len(hosts) == 0 || hosts[0].IsLinkLocalUnicast())
-	for _, a := range addrs {
-		prefix, err := netip.ParsePrefix(a.String())
+	for _, prefix := range addrs {
 		addr := prefix.Addr()
-		if err != nil || addr.Is6() != is6 || slices.Contains(vips, addr) {
+		if addr.Is6() != is6 || slices.Contains(vips, addr) {
 			continue
 		}
 		if i := slices.Index(e.Peers, addr); i >= 0 {
