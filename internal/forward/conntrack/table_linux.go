@@ -179,6 +179,9 @@ func (t *Table) List(f func(Entry)) error {
 type Dump struct{ socket }
 
 // OpenDump begins a dump. Close must follow.
+//
+// It asks for no filter. The kernel looks at every entry in any case, with its soft interrupts off until a piece is full. With a
+// filter that few entries pass, that would last for the whole table, and delay the adverts.
 func OpenDump() (*Dump, error) {
 	s, err := openSocket()
 	if err != nil {
