@@ -3,6 +3,7 @@ package web
 import (
 	"net/http"
 	"net/netip"
+	"strings"
 )
 
 // Audience says how much a client may see.
@@ -44,8 +45,13 @@ func (h *adminHandler) forOperators(next http.HandlerFunc) http.HandlerFunc {
 // forwardingHeaders are those by which a proxy names its client or itself.
 var forwardingHeaders = []string{"Forwarded", "X-Forwarded-For", "X-Real-Ip", "Via"}
 
-// isLocal reports whether a request comes over loopback, and not from a proxy that passes on the requests of others.
+// isLocal reports whether a request comes over loopback, and not from a proxy that passes on the requests of others. Such a
+// proxy adds a header, keeps the host that its client has asked for, or speaks HTTP/1.0, as nginx does by default.
 func isLocal(r *http.Request) bool {
+	name := strings.Trim(host(r.Host), "[]")
+	if addr, _ := netip.ParseAddr(name); name != "localhost" && !addr.IsLoopback() || !r.ProtoAtLeast(1, 1) {
+		return false
+	}
 	for _, name := range forwardingHeaders {
 		if len(r.Header.Values(name)) > 0 {
 			return false

@@ -1,10 +1,12 @@
 package web
 
 import (
+	"bufio"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"strings"
 	"testing"
 )
 
@@ -34,6 +36,24 @@ func TestOnlyLocalClientsAndHoldersOfTheTokenAreOperators(t *testing.T) {
 		}
 		if s.handler(nil).ServeHTTP(w, r); w.Code != c.want {
 			t.Errorf("%+v: status %d", c, w.Code)
+		}
+	}
+}
+
+func TestAProxyOnTheSameHostDoesNotMakeItsClientsLocal(t *testing.T) {
+	for head, want := range map[string]bool{
+		"GET / HTTP/1.1\r\nHost: 127.0.0.1:1936":     true,
+		"GET / HTTP/1.1\r\nHost: [::1]:1936":         true,
+		"GET / HTTP/1.1\r\nHost: localhost:19360":    true,
+		"GET / HTTP/1.0\r\nHost: 127.0.0.1:1936":     false,
+		"GET / HTTP/1.1\r\nHost: 192.168.42.42:8080": false,
+	} {
+		r, err := http.ReadRequest(bufio.NewReader(strings.NewReader(head + "\r\n\r\n")))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r.RemoteAddr = "127.0.0.1:1"; isLocal(r) != want {
+			t.Errorf("%q is local: %v", head, !want)
 		}
 	}
 }
