@@ -12,6 +12,7 @@ import (
 
 // Without a gossip key a member proves nothing, so only its address counts. It must be in one of this host's subnets, or
 // in a network that the configuration names with allow. A pool that lists its servers takes agents only from the latter.
+// Backups do not count for that, since a pool of agents may list a server for an apology.
 
 // keyless decides who takes part in a cluster without a gossip key.
 type keyless struct {
@@ -29,7 +30,7 @@ func (k keyless) refusalReason(pool *settings.Members, addr netip.Addr) string {
 	switch {
 	case within(pool.Allow, addr):
 		return ""
-	case len(pool.Backends) > 0 && len(pool.Allow) == 0:
+	case len(pool.Allow) == 0 && slices.ContainsFunc(pool.Backends, func(b settings.StaticBackend) bool { return !b.Backup }):
 		return "gossip has no key, and the pool lists its servers; add keys, or name the agent's network in the pool's allow"
 	case !k.inOwnSubnet(addr):
 		return "gossip has no key, and its agent is in none of this balancer's subnets; add keys, or name the agent's network in the pool's allow"

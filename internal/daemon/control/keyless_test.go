@@ -15,12 +15,17 @@ func TestWithoutKeysAnAppNeedsASubnetOrAllow(t *testing.T) {
 	far := []netip.Prefix{netip.MustParsePrefix("10.9.0.0/24")}
 	listed := []settings.StaticBackend{{Host: "app.internal", Port: 80}}
 	pools := []settings.Members{
-		{Name: "open"}, {Name: "listed", Backends: listed}, {Name: "allowed", Backends: listed, Allow: far}, {Name: "spoken", SpeakFor: far},
+		{Name: "open"},
+		{Name: "sorry", Backends: []settings.StaticBackend{{Backup: true}}},
+		{Name: "listed", Backends: listed},
+		{Name: "allowed", Backends: listed, Allow: far},
+		{Name: "spoken", SpeakFor: far},
 	}
 	for _, c := range []struct{ pool, agent, app, reason string }{
 		{"open", "192.168.42.21", "192.168.42.21", ""},
 		{"open", "10.9.0.23", "10.9.0.23", "none of this balancer's subnets"}, // it is a member only for another pool
 		{"listed", "192.168.42.21", "192.168.42.21", "lists its servers"},
+		{"sorry", "192.168.42.21", "192.168.42.21", ""},
 		{"allowed", "10.9.0.23", "10.9.0.23", ""},
 		{"spoken", "192.168.42.21", "10.9.0.23", ""},
 		{"spoken", "10.9.0.23", "10.9.0.23", "none of this balancer's subnets"},
