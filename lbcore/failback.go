@@ -50,6 +50,22 @@ type candidate struct {
 	id        string
 	usable    bool // up, and not draining
 	undecided bool // not checked yet, or silent only here
+	name      candidateName
+}
+
+// candidateName is equal for the addresses of one host name. None of them is preferred to another, so a name that gains an
+// address does not move the connections. It is the zero value for a backend without a name.
+type candidateName struct {
+	host   string
+	port   uint16
+	backup bool
+}
+
+func (b *Backend) candidateName() candidateName {
+	if b.host == "" {
+		return candidateName{}
+	}
+	return candidateName{b.host, b.addr.Port(), b.backup.Load()}
 }
 
 // choosePresent returns the ID of the backend that is to have all connections. all is in the order of preference. It is
@@ -61,11 +77,14 @@ func choosePresent(f Failback, present string, peers PeerView, all []candidate) 
 	if present == "" {
 		present = peers.Present
 	}
-	if f == FailbackNever && slices.ContainsFunc(all, func(c candidate) bool { return c.id == present && (c.usable || c.undecided) }) {
+	i := slices.IndexFunc(all, func(c candidate) bool { return c.id == present && (c.usable || c.undecided) })
+	if f == FailbackNever && i >= 0 {
 		return present
 	}
 	for _, c := range all {
 		switch {
+		case i >= 0 && c.name != candidateName{} && c.name == all[i].name:
+			return present
 		case c.usable:
 			return c.id
 		case c.undecided && (present == "" || c.id == present):
@@ -95,7 +114,7 @@ func (p *Pool) presentTiers(t tiers) tiers {
 		for _, b := range p.backends {
 			if b.backup.Load() == backups && !b.drain.Load() && !b.stickOnly.Load() {
 				st := b.status.Load()
-				all = append(all, candidate{b.id, st.up && b.ejection.Load() == nil, st.checked.IsZero() || b.spared(st)})
+				all = append(all, candidate{b.id, st.up && b.ejection.Load() == nil, st.checked.IsZero() || b.spared(st), b.candidateName()})
 			}
 		}
 	}

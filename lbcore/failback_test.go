@@ -26,10 +26,20 @@ func TestChoosePresent(t *testing.T) {
 	} {
 		var all []candidate
 		for i, s := range tc.states {
-			all = append(all, candidate{"abc"[i : i+1], s == '+', s == '?'})
+			all = append(all, candidate{id: "abc"[i : i+1], usable: s == '+', undecided: s == '?'})
 		}
 		if got := choosePresent(tc.failback, tc.present, tc.peers, all); got != tc.want {
 			t.Errorf("%s: %q, want %q", tc.name, got, tc.want)
+		}
+	}
+}
+
+func TestAnotherAddressOfTheSameNameDoesNotReplaceThePresentOne(t *testing.T) {
+	db := candidateName{host: "db", port: 5432}
+	all := []candidate{{id: "a", name: db, usable: true}, {id: "b", name: db, usable: true}, {id: "c", usable: true}}
+	for present, want := range map[string]string{"b": "b", "c": "a"} {
+		if got := choosePresent(FailbackAll, present, PeerView{}, all); got != want {
+			t.Errorf("after %s comes %s, want %s", present, got, want)
 		}
 	}
 }

@@ -31,7 +31,7 @@ type checker struct {
 	cfg    *Config // the result so far
 	listed int     // networks so far in the lists that have files
 
-	outsideHTTP map[string]bool // the pools that a frontend of another mode than "http" uses
+	uses map[string]poolUse // by the pool's name
 }
 
 // check turns a complete raw configuration into a checked one. The order matters: later checks use c.cfg.
@@ -51,7 +51,7 @@ func (c *checker) check(path string, raw *rawConfig) {
 		cfg.Nodes[name] = c.node(name, n)
 	}
 	cfg.Pools = slices.Grow(cfg.Pools, len(raw.Pool))
-	c.outsideHTTP = sessionPools(raw.Frontend)
+	c.uses = poolUses(raw)
 	for _, name := range slices.Sorted(maps.Keys(raw.Pool)) {
 		cfg.Pools = append(cfg.Pools, c.pool(name, raw.Pool[name]))
 	}

@@ -1,44 +1,71 @@
 package config
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
 )
 
-// sessionPools returns the names of the pools that a frontend uses outside HTTP.
-func sessionPools(frontends []*rawFrontend) map[string]bool {
-	pools := map[string]bool{}
-	for _, f := range frontends {
-		if f.Mode.V == "http" {
-			continue
-		}
-		pools[f.Pool.V], pools[f.PlainPool.V] = true, true
+// poolUse says how the frontends use a pool.
+type poolUse struct {
+	http     bool
+	sessions bool // in any other mode
+	// byFamily means that the kernel forwards clients of IPv6 to it. Each client then needs a backend of its own address family.
+	byFamily bool
+}
+
+// poolUses returns the use of each pool, by its name.
+func poolUses(raw *rawConfig) map[string]poolUse {
+	hasIPv6 := slices.ContainsFunc(raw.VIP, func(v *rawVIP) bool { return strings.Contains(v.Address.V, ":") })
+	uses := map[string]poolUse{}
+	for _, f := range raw.Frontend {
+		pools := []string{f.Pool.V, f.PlainPool.V}
 		for _, t := range f.SNIPools.V {
 			_, pool, _ := strings.Cut(t.V, "=")
-			pools[pool] = true
+			pools = append(pools, pool)
+		}
+		for _, r := range f.Rule {
+			pools = append(pools, r.Pool.V)
+		}
+		for _, pool := range pools {
+			use := uses[pool]
+			use.http = use.http || f.Mode.V == "http"
+			use.sessions = use.sessions || f.Mode.V != "http"
+			use.byFamily = use.byFamily || hasIPv6 && (f.Mode.V == "nat" || f.Mode.V == "forward")
+			uses[pool] = use
 		}
 	}
-	return pools
+	return uses
 }
 
 // chooseFailback sets Failback, OneBackup and CloseOnDown of a pool whose backends have been parsed.
 //
 // Outside HTTP, the servers may be those of a database or a broker, of which only one may be in use at a time. So there the
-// defaults keep all sessions at one server. They give way to each key of the file that says otherwise.
-func (p *Pool) chooseFailback(raw *rawPool, outsideHTTP bool) {
-	if outsideHTTP && !raw.leafOf(&raw.OneBackup).Set {
+// defaults keep all sessions at one server. They give way to each key of the file that says otherwise. They also leave
+// out a pool that serves HTTP as well, whose requests they would cut, and one that needs a server for each address family.
+func (p *Pool) chooseFailback(raw *rawPool, use poolUse) {
+	oneServer := use.sessions && !use.http && !(use.byFamily && p.mayMixFamilies())
+	if oneServer && !raw.leafOf(&raw.OneBackup).Set {
 		p.OneBackup = true
 	}
 	failback := raw.Failback.V
 	keepsSessions := raw.CloseOnDown.Set && !raw.CloseOnDown.V
-	if outsideHTTP && !raw.Failback.Set && !keepsSessions && p.usesOneServerAtATime() {
+	if oneServer && !raw.Failback.Set && !keepsSessions && p.usesOneServerAtATime() {
 		failback = "all"
 	}
 	p.CloseOnDown = raw.CloseOnDown.V
 	if failback == "all" || failback == "never" {
 		p.Failback, p.CloseOnDown = failback, true
 	}
+}
+
+// mayMixFamilies reports whether the pool has a name among its backends, or addresses of both families.
+func (p *Pool) mayMixFamilies() bool {
+	all := p.Members.Backends
+	return slices.ContainsFunc(all, func(b settings.StaticBackend) bool {
+		return b.Host != "" || b.Addr.Addr().Is4() != all[0].Addr.Addr().Is4()
+	})
 }
 
 // usesOneServerAtATime reports whether the pool lists one ordinary server and backups, and never gives new connections to

@@ -21,6 +21,7 @@ func parsePoolBehind(t *testing.T, frontend, pool string) *Config {
 
 func TestOutsideHTTPOneServerIsInUseByDefault(t *testing.T) {
 	const tcp = "mode = 'tcp'\npool = 'db'"
+	const dualStackNAT = "mode = 'nat'\npool = 'db'\n[[vip]]\naddress = 'fd00::42'"
 	for _, tc := range []struct {
 		frontend, pool, failback string
 		oneBackup                bool
@@ -40,6 +41,13 @@ func TestOutsideHTTPOneServerIsInUseByDefault(t *testing.T) {
 		{tcp, `backends = ["db.internal:7 addresses=2", "10.0.0.3:7 backup"]`, "", true},
 		{tcp, `backends = ["_db._tcp.internal", "10.0.0.3:7 backup"]`, "", true},
 		{tcp, `backends = ["consul:db", "10.0.0.3:7 backup"]`, "", true},
+
+		{tcp, serverAndBackups + "allow = ['10.0.0.0/24']", "all", true},
+		{tcp + "\n[[frontend]]\nlisten = ':80'\npool = 'db'", serverAndBackups, "", false},
+		{tcp + "\n[[frontend]]\nlisten = ':80'\n[[frontend.rule]]\npool = 'db'", serverAndBackups, "", false},
+		{dualStackNAT, `backends = ["db1.internal:7", "10.0.0.2:7 backup"]`, "", false},
+		{dualStackNAT, `backends = ["10.0.0.1:7", "[fd00::1]:7", "10.0.0.2:7 backup", "[fd00::2]:7 backup"]`, "", false},
+		{dualStackNAT, `backends = ["[fd00::1]:7", "[fd00::2]:7 backup"]`, "all", true},
 
 		{tcp, serverAndBackups + "failback = 'new'", "", true},
 		{tcp, serverAndBackups + "failback = 'never'", "never", true},

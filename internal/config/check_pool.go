@@ -46,7 +46,7 @@ func (c *checker) pool(name string, raw *rawPool) Pool {
 			p.Members.Backends = append(p.Members.Backends, b)
 		}
 	}
-	p.chooseFailback(raw, c.outsideHTTP[name])
+	p.chooseFailback(raw, c.uses[name])
 	p.RetryBudget = &settings.RetryBudget{Percent: raw.RetryBudget.V, PerSecond: raw.RetryBudgetFloor.V}
 	if raw.leaves[&raw.RetryDelay] == nil {
 		p.RestartWait = restartWait

@@ -54,4 +54,3 @@ func TestLROCountsOnlyAtNetworkCardsAndIsTurnedOff(t *testing.T) {
 		t.Errorf("LRO is on at %v, want the card that refused", got)
 	}
 }
-
