@@ -249,6 +249,7 @@ func (a *Applier) applyTable(ctx context.Context, p Plan, refresh bool) error {
 	}
 	first := t.Members[0]
 	cfg := handover.Config{Group: a.cfg.Group, Device: t.Device.Name, VIPs: a.cfg.VIPs, Peers: first.Addrs, Drain: t.Lifetime, HTTP3: t.HTTP3}
+	cfg.ListTracked, cfg.NATPorts = p.InUse, tcpPorts(p.NAT)
 	for _, m := range t.Members {
 		cfg.PeerMACs = append(cfg.PeerMACs, m.MACs...)
 	}
@@ -270,6 +271,18 @@ func (a *Applier) applyTable(ctx context.Context, p Plan, refresh bool) error {
 	err = a.closeTable()
 	a.table, a.tableIs, a.slots, a.pins, a.tableLost = table, t, p.Slots, pins, false
 	return err
+}
+
+// tcpPorts returns the ports at which a plan translates TCP. p may be nil.
+func tcpPorts(p *nat.Plan) (ports []uint16) {
+	if p != nil {
+		for _, s := range p.Services {
+			if !s.NoTCP {
+				ports = append(ports, s.Port)
+			}
+		}
+	}
+	return ports
 }
 
 // applySlots gives the table the owners of the slots, and the connections whose slots have moved.

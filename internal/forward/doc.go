@@ -21,7 +21,12 @@
 //     clients are told to reconnect. If the keeper comes back with connections, it drains them as after a handover.
 //     On a stalling network, the active also watches a silent backup, which may take over unheard.
 //   - Standby. A backup keeps a table towards the active, so that it is in force at the moment of a takeover. An active
-//     that is cut off opens one towards its likely successor, since it may take the VIPs back.
+//     that is cut off opens one towards its likely successor, since it may take the VIPs back. A peer that was gone well
+//     before is no successor.
+//
+// A fault of a backup never costs the active's clients anything. The active cannot tell a backup that has died from one that
+// takes over unheard, so it may forward to a dead one for some seconds. Its table therefore knows all its own connections,
+// including those that it only routes and translates.
 //
 // In a pair, a connection that is not here is at the other balancer. With more, the table finds the owner by the
 // client's slot (package slots), and by pins for connections whose slot has moved. All other packets go to the table's

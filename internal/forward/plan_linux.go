@@ -79,6 +79,7 @@ type Plan struct {
 	NAT      *nat.Plan   // nil: no address is translated
 	Active   bool        // this balancer tells the others of its layer 4 flows, and closes those of failed backends
 	TookOver bool        // it is active in place of another balancer
+	InUse    bool        // clients send to this host, so a new table must leave it the connections that it translates
 	ECMP     bool        // routers may move a peer's connections to this balancer at any moment, without a takeover
 }
 

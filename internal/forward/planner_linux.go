@@ -19,6 +19,9 @@ const orphanTime = 45 * time.Second
 // portDelay is how much later than its neighbour a port of a switch may forward again. Spanning tree takes 30 s.
 const portDelay = 35 * time.Second
 
+// noticeTime is the longest that the active needs to notice that it is cut off, even while failover is damped.
+const noticeTime = 5 * time.Second
+
 // pathWait is how long a table for the election waits until its peer has said where to forward to. The adverts of a
 // keeper that has just started arrive before that message.
 const pathWait = time.Second
@@ -48,6 +51,7 @@ type Planner struct {
 	watch      Watch
 	awaited    []Watch       // hosts that have not answered since this balancer was cut off; their ports may only be late
 	cutOffAt   time.Time     // when Input.CutOff was last set while no host was watched
+	servedAt   time.Time     // when this balancer was last the active, and not known to be cut off
 	losses     []pendingLoss // at most one for each peer
 
 	drain  drain
@@ -93,6 +97,9 @@ func (p *Planner) Plan(now time.Time, in Input) Output {
 	p.now, p.in, p.out = now, in, Output{}
 	if in.CutOff && p.watch.Node == "" { // a watched host has fallen silent while this balancer could still hear
 		p.cutOffAt = now
+	}
+	if p.active() && !in.CutOff && !in.Election.Fenced {
+		p.servedAt = now
 	}
 	p.trackPeers()
 	for _, a := range in.Actions {
@@ -253,16 +260,23 @@ func (p *Planner) likelyHolder() string {
 	if st.Active != "" || len(st.Peers) == 0 || p.table.shared() {
 		return st.Active
 	}
-	holders := slices.DeleteFunc(slices.Clone(st.Peers), func(e election.Peer) bool { return !e.HasVIP })
+	peers := slices.DeleteFunc(slices.Clone(st.Peers), p.longGone)
+	holders := slices.DeleteFunc(slices.Clone(peers), func(e election.Peer) bool { return !e.HasVIP })
 	switch {
 	case len(holders) > 0:
 		return slices.MaxFunc(holders, func(a, b election.Peer) int { return cmp.Compare(a.Epoch, b.Epoch) }).Node
-	case p.in.HasVIPs && p.table == nil: // this balancer is cut off, so the best backup may have taken over unheard
-		return slices.MaxFunc(st.Peers, func(a, b election.Peer) int {
+	case p.in.HasVIPs && p.table == nil && len(peers) > 0: // this balancer is cut off, so the best backup may have taken over unheard
+		return slices.MaxFunc(peers, func(a, b election.Peer) int {
 			return cmp.Or(cmp.Compare(a.Priority, b.Priority), a.Addr.Compare(b.Addr))
 		}).Node
 	}
 	return ""
+}
+
+// longGone reports whether a peer had fallen silent well before this balancer was cut off, and no table waits for it any
+// more. It cannot have taken over since, and the connections that it once had are given up.
+func (p *Planner) longGone(peer election.Peer) bool {
+	return peer.Silent && p.table.target() != peer.Node && p.servedAt.After(peer.Heard.Add(peer.Patience+noticeTime))
 }
 
 // canForwardTo reports whether a self-test has shown that packets pass between this balancer and a peer.
@@ -384,13 +398,16 @@ func (p *Planner) endWatch() {
 	peer, path := p.peer(w.Node), p.in.Paths[w.Node]
 	back := !peer.Silent && peer.Heard.After(w.Since.Add(p.in.DampedWait)) // a stall ends with old adverts
 	limit := min(orphanTime, p.in.DrainTime)
+	saidEmpty := !peer.HasVIP && path.Empty && path.Boot == peer.Boot
+	if saidEmpty && peer.Silent { // had it taken over unheard, its keeper would be heard as soon as its host answers
+		limit = min(limit, peer.Heard.Sub(w.Since)+noticeTime)
+	}
 	// A keeper of an older version drains without telling the election. So does a backup that shares, when it is stopped.
 	if back || p.reports(w.Node) && p.spread.peers[w.Node].at.After(w.Since) {
 		limit = p.in.DrainTime
 	}
 	// The peer may have claimed the VIPs since its report, unless it knows of this balancer's claim and has none.
-	follows := !peer.HasVIP && peer.Epoch >= p.in.Election.Epoch
-	empty := follows && path.Empty && path.Boot == peer.Boot
+	empty := saidEmpty && peer.Epoch >= p.in.Election.Epoch
 	switch {
 	case !p.active(), p.table.shared() && p.takesPart(w.Node) && p.spread.peers[w.Node].at.After(w.Since):
 		p.watch = Watch{}
@@ -439,6 +456,7 @@ func (p *Planner) finishPlan() {
 	old := p.plan
 	p.plan.Table, p.plan.Slots, p.plan.Direct, p.plan.NAT, p.plan.Active = p.table, p.spread.slots, p.direct, p.natPlan(), p.active()
 	p.plan.TookOver, p.plan.ECMP = p.active() && p.in.Election.Reason.Node != "", p.in.ECMP
+	p.plan.InUse = p.in.HasVIPs || p.in.ECMP
 	awaited := slices.ContainsFunc(p.losses, func(l pendingLoss) bool { return l.seq > old.Seq })
 	if awaited || old.Table != p.plan.Table || old.Direct != p.plan.Direct || old.NAT != p.plan.NAT || old.Active != p.plan.Active || !slices.Equal(old.Slots, p.plan.Slots) {
 		p.plan.Seq++

@@ -186,3 +186,48 @@ func TestAFlapAfterATakeoverDelaysNoPrompt(t *testing.T) {
 		t.Errorf("got the losses %v, want that of the silent host", f.lost)
 	}
 }
+
+// cutOff lets the active be cut off for two seconds, and returns whether packets go to lb2 when it has resumed.
+func (f *forwarder) cutOff() bool {
+	f.input.Election.State, f.input.Election.Active, f.input.CutOff = election.Fault, "", true
+	f.after(time.Second)
+	f.after(time.Second)
+	f.input.Election.State, f.input.Election.Active, f.input.CutOff = election.Active, "lb1", false
+	return f.after(time.Millisecond, election.Changed{To: election.Active})
+}
+
+// forwarderWithABackup is active, and lb2 has said that it has no connections.
+func forwarderWithABackup() *forwarder {
+	f := forwarderOfADrain()
+	f.hear(1, election.Backup)
+	f.input.Paths["lb2"] = Path{Member: f.input.Paths["lb2"].Member, Tested: true, Empty: true}
+	f.input.HasVIPs, f.input.PauseTime = true, 4*time.Second
+	f.after(time.Second, election.Forget{})
+	return f
+}
+
+func TestNothingIsForwardedToAPeerThatWasGoneBeforeAStall(t *testing.T) {
+	for _, hadVIP := range []bool{false, true} {
+		f := forwarderWithABackup()
+		f.input.Election.Peers[0].Silent, f.input.Election.Peers[0].HasVIP = true, hadVIP
+		if f.after(10 * time.Second); f.cutOff() {
+			t.Errorf("it had the VIP: %t; got the table %+v, want none", hadVIP, f.plan.Table)
+		}
+	}
+}
+
+func TestASilentBackupIsWatchedOnlyWhileItMayHaveTakenOver(t *testing.T) {
+	for name, begin := range map[string]func(*forwarder) bool{
+		"the active is cut off": (*forwarder).cutOff,
+		"failover is damped":    func(f *forwarder) bool { f.input.DampedWait = time.Second; return f.after(time.Second) },
+	} {
+		f := forwarderWithABackup()
+		f.input.Election.Peers[0].Silent = true
+		if !begin(f) || !f.after(3*time.Second) || !f.plan.InUse {
+			t.Errorf("%s: got the table %+v, want one that knows what this host routes", name, f.plan.Table)
+		}
+		if f.after(2 * time.Second) {
+			t.Errorf("%s: packets still go to the backup, whose host answers and whose keeper does not", name)
+		}
+	}
+}

@@ -176,7 +176,11 @@ type kernel struct {
 }
 
 func (k *kernel) OpenTable(ctx context.Context, cfg handover.Config) (forward.PeerTable, error) {
-	return handover.Open(ctx, cfg)
+	table, err := handover.Open(ctx, cfg)
+	if err == nil && table.Unlisted() != nil {
+		k.log.Warn("not all connections that this host translates could be listed; the others may stall until it sends for them", "err", table.Unlisted())
+	}
+	return table, err
 }
 
 func (k *kernel) OpenDirect(cfg dsr.Config) (forward.DirectTable, error) {

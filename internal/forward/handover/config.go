@@ -51,6 +51,11 @@ type Config struct {
 	// MaxFlows bounds the connections of this node that the table knows, for each address family; 0: 2^20.
 	// Further connections go to the peer, which still serves.
 	MaxFlows int
+	// ListTracked says that clients have been sending to this node, so that the connections which its host translates to or
+	// from the VIPs are its own. On a backup, such entries are left over or are copies.
+	ListTracked bool
+	// NATPorts are the TCP ports of package nat. Their packets stay anyway, so the table need not note their connections.
+	NATPorts []uint16
 	// Spread is for a peer that takes new connections, too; nil: this node takes them all.
 	Spread *Spread
 	// HTTP3 makes the table forward HTTP/3, too; nil: it forwards no datagrams.

@@ -15,8 +15,11 @@
 //	err = t.Close()           // A has no connections left, or its time is up, or it died
 //
 // The table is at the interface's ingress hook. It needs no connection tracking, forwarding sysctl, route or
-// BPF. Its rules are shown in table_linux.go and handshake_linux.go. It belongs to the process ([Stats].Owned), but stays
-// in force when the process dies, and the next one has to remove it.
+// BPF. Its rules are shown in table_linux.go, handshake_linux.go and tracked_linux.go. It belongs to the process
+// ([Stats].Owned), but stays in force when the process dies, and the next one has to remove it.
+//
+// B's own connections include those that it opens from a VIP, and those that its host translates to or from one, as a gateway
+// or a Docker host does.
 //
 // The old owner must be mute about the VIPs, as package vip makes it. Otherwise its kernel asks for the
 // clients' hardware addresses in the VIP's name, and the clients' caches point to the old owner again. Over

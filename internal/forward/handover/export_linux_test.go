@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"github.com/tandem-lb/tandem/internal/sys/sockdiag"
 )
@@ -15,6 +17,7 @@ type Step struct {
 	AfterWatch, AfterList func()
 	More                  []Flow // in addition to those that the kernel lists
 	Plain                 bool   // as on kernels without owned tables
+	NoEgress              bool   // as on kernels without that hook
 }
 
 // OpenWith is Open with the steps of a test in between.
@@ -26,7 +29,11 @@ func OpenWith(ctx context.Context, cfg Config, at Step) (*Table, error) {
 		}
 		return conn, err
 	}
-	return open(ctx, cfg, stepped{kernel{connect}, at})
+	k := kernel{connect, unix.NF_NETDEV_EGRESS}
+	if at.NoEgress {
+		k.egress = unix.NF_NETDEV_NUMHOOKS
+	}
+	return open(ctx, cfg, stepped{k, at})
 }
 
 type stepped struct {

@@ -168,7 +168,7 @@ func (f family) shareRules(b *nft.Batch, table string) {
 
 // addPorts adds a set for toPortIn.
 func addPorts(b *nft.Batch, table, set string, ports []uint16) {
-	b.KeySet(nft.Netdev, table, nft.KeySet{Name: set, Key: []nft.Field{nft.Service}, Size: maxPorts})
+	b.KeySet(nft.Netdev, table, nft.KeySet{Name: set, Key: []nft.Field{nft.Service}, Size: uint32(max(maxPorts, len(ports)))})
 	var keys [][]byte
 	for _, p := range ports {
 		keys = append(keys, nft.Key(nft.Port(p)))

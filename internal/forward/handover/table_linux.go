@@ -22,9 +22,10 @@ const TablePrefix = "tandem_fwd_"
 
 // Table forwards the packets of a peer's connections. Its methods may be called from any goroutine.
 type Table struct {
-	name   string
-	owned  bool
-	seeded int
+	name     string
+	owned    bool
+	seeded   int
+	unlisted error
 
 	families []family // of the VIPs
 
@@ -36,14 +37,15 @@ type Table struct {
 // Open puts a table in force, in the calling thread's network namespace. When it returns, packets for the VIPs
 // go to the peer, unless they belong to this node's own connections or open new ones. Open needs CAP_NET_ADMIN.
 // It takes a millisecond, the 2 to 10 ms in which the kernel walks all its sockets, and 1.5 µs for each of this
-// node's own connections to the VIPs. After an error, nothing is left in force. The error is ErrUnsupported if
+// node's own connections to the VIPs. Config.ListTracked adds up to 250 ms on a host that translates very many.
+// After an error, nothing is left in force. The error is ErrUnsupported if
 // the kernel cannot do it.
 //
 // The order matters. First the table begins to note new connections, then Open lists the older ones, and only
 // then the table may forward the rest. If Open listed first, a connection that opens in between would be sent
 // to the peer.
 func Open(ctx context.Context, cfg Config) (*Table, error) {
-	return open(ctx, cfg, kernel{nft.Open})
+	return open(ctx, cfg, kernel{nft.Open, unix.NF_NETDEV_EGRESS})
 }
 
 // steps are what Open asks the kernel for, in this order.
@@ -58,6 +60,9 @@ type steps interface {
 type localFlows struct {
 	all     []Flow
 	opening []Flow // those among them whose handshake is not over
+
+	tracked  []Flow // further ones, which this host translates
+	unlisted error  // why some of those may be missing
 }
 
 func open(ctx context.Context, cfg Config, k steps) (*Table, error) {
@@ -82,14 +87,17 @@ func open(ctx context.Context, cfg Config, k steps) (*Table, error) {
 	if err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
-	t.seeded = len(flows.all)
+	t.seeded, t.unlisted = len(flows.all), flows.unlisted
 	return t, nil
 }
 
 // kernel carries out the steps in the real kernel.
-type kernel struct{ connect func() (*nft.Conn, error) }
+type kernel struct {
+	connect func() (*nft.Conn, error)
+	egress  uint32 // the number of that hook
+}
 
-// watch makes a table with the rules of watchRules.
+// watch makes a table with the rules of watchRules and outgoingRules.
 func (k kernel) watch(ctx context.Context, cfg Config) (*Table, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -104,6 +112,9 @@ func (k kernel) watch(ctx context.Context, cfg Config) (*Table, error) {
 	if err != nil {
 		conn.Close()
 		return nil, fmt.Errorf("handover: forward table on %s: %w", cfg.Device, err)
+	}
+	if err := t.watchOutgoing(cfg, k.egress); err != nil {
+		return nil, errors.Join(err, t.Close())
 	}
 	return t, nil
 }
@@ -143,12 +154,18 @@ func (kernel) list(ctx context.Context, cfg Config) (flows localFlows, err error
 		}
 		return nil
 	})
+	if err == nil && cfg.ListTracked {
+		flows.tracked, flows.unlisted = listTracked(ctx, cfg)
+	}
 	return flows, err
 }
 
 // seed adds this node's own connections to the sets.
 func (kernel) seed(ctx context.Context, t *Table, flows localFlows) error {
 	if err := t.add(ctx, setLocal, flows.all); err != nil {
+		return err
+	}
+	if err := t.add(ctx, setTracked, flows.tracked); err != nil {
 		return err
 	}
 	return t.add(ctx, setOpening, flows.opening)
@@ -319,7 +336,7 @@ func flowKey(w Flow) []byte {
 // frames for addresses that it does not know. It ignores frames from the peer, because the peer only forwards
 // packets that are not for its own connections. The VIP is in the key, since one client may talk to two VIPs
 // from the same port. When the set is full, a new connection goes to the peer, which still serves.
-// The rules for handshakes are shown in handshake_linux.go.
+// The rules for handshakes are shown in handshake_linux.go, and those for the connections of a gateway in tracked_linux.go.
 func watchRules(b *nft.Batch, table string, cfg Config) {
 	const fam = nft.Netdev
 	b.Keep(fam, table, nft.AllChains)
@@ -354,6 +371,7 @@ func watchRules(b *nft.Batch, table string, cfg Config) {
 		}
 		b.SubChain(fam, table, errs)
 		b.Rule(fam, table, errs, nft.In(set, f.quotedFlow()...), nft.Accept)
+		f.trackedRules(b, table, cfg)
 	}
 	b.Chain(fam, table, nft.Chain{Name: chainIngress, Hook: nft.HookIngress, Device: cfg.Device})
 	b.Rule(fam, table, chainIngress, nft.NotForUs(), nft.Accept)

@@ -109,6 +109,8 @@ var (
 	ReportEvents = Known(&expr.Immediate{Register: reg, Data: NumberKey(allEvents)}, &expr.Ct{Key: expr.CtKeyEVENTMASK, Register: reg, SourceRegister: true})
 	// BareReset matches a reset without an acknowledgement: the answer to a segment of a connection that a host does not have.
 	BareReset = Masked(TransportHeader, 13, []byte{0x14}, []byte{0x04})
+	// FromProgram matches what a program of this host sends by a socket that it still has open.
+	FromProgram = Known(&expr.Meta{Key: expr.MetaKeySKUID, Register: reg})
 	// Reset answers a TCP segment with a reset, and drops it.
 	Reset = Known(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST})
 )

@@ -54,6 +54,7 @@ func (w *world) clientsArrive() {
 	if len(w.nodes) == 2 || !w.shares() {
 		w.connect()
 	}
+	w.route()
 	if w.direct != nil {
 		w.openFlow()
 	}

@@ -74,6 +74,7 @@ func (w *world) run(d time.Duration) {
 			w.sendOnConnections()
 			w.sendOnFlows(false)
 			w.sendOnSessions()
+			w.checkActivesClients()
 		}
 	}
 }

@@ -4,7 +4,8 @@
 //
 // A seed gives a cluster and a sequence of steps that overlap: faults, commands of an operator, and quiet times of up to
 // two hours. Busy and silent connections are open throughout. While only one balancer is harmed, none may be lost unless
-// docs/failover/failures.md says so. At each check all faults end. Then there must be one owner, a real spare, and nothing left over.
+// docs/failover/failures.md says so. A fault of the backup never costs the active's clients anything, including those for which
+// it is a gateway. At each check all faults end. Then there must be one owner, a real spare, and nothing left over.
 //
 // A failure prints its seed and the shortest sequence that still fails. TANDEM_SEED=N repeats that with a log, and
 // TANDEM_SCHEDULES=N tries more seeds.

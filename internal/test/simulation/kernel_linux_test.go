@@ -51,6 +51,11 @@ func (k *kernel) OpenTable(_ context.Context, cfg handover.Config) (forward.Peer
 			t.note(c)
 		}
 	}
+	for _, c := range k.n.w.routed {
+		if c.at == k.n && cfg.ListTracked {
+			t.note(c)
+		}
+	}
 	if s := cfg.Spread; s != nil && s.Peers != nil {
 		t.share(s.Peers, s.Pins)
 	} else if s != nil {

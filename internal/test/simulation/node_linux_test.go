@@ -57,10 +57,12 @@ type keeper struct {
 	askedToStop, stopping bool
 	ended                 bool // the machine has
 	entersMaintenance     bool
-	adopted               bool           // its proxy had connections when it started
-	portDeadAt            time.Time      // since when it hears no host; zero: it hears some
-	isolated              bool           // it has concluded that from the silence
-	livePools             map[string]int // of the peers
+	adopted               bool            // its proxy had connections when it started
+	portDeadAt            time.Time       // since when it hears no host; zero: it hears some
+	isolated              bool            // it has concluded that from the silence
+	livePools             map[string]int  // of the peers
+	emptyPeers            map[uint64]bool // by boot: the peer has last said that it has no connections
+	guessedAt             time.Time       // when it last did not forward in vain
 
 	machine   *election.Machine
 	evaluator readiness.Evaluator
@@ -111,7 +113,7 @@ func (w *world) start(i int) {
 // startKeeper starts a keeper, which adopts what a killed one has left.
 func (n *node) startKeeper() {
 	w := n.w
-	n.keeper = keeper{boot: w.rng.Uint64() | 1, startedAt: w.now, reconcileAt: w.now, livePools: map[string]int{}, adopted: n.connections() > 0}
+	n.keeper = keeper{boot: w.rng.Uint64() | 1, startedAt: w.now, reconcileAt: w.now, livePools: map[string]int{}, emptyPeers: map[uint64]bool{}, adopted: n.connections() > 0}
 	n.troubledAt, w.movedAt = w.now, w.now
 	if k := &n.kernel; k.table != nil {
 		k.leftovers, k.table = append(k.leftovers, k.table), nil
@@ -119,7 +121,7 @@ func (n *node) startKeeper() {
 	n.voter = quorum.NewVoter(n.name, n.boot, w.electionTime())
 	cfg := election.Config{
 		Group: "vip", Node: n.name, Boot: n.boot, Addr: n.addr, LastResort: readiness.LastResort, DrainDeadline: drainTime, Majority: w.majority(),
-		PauseTime: 4 * time.Second,
+		PauseTime: pauseTime,
 	}
 	if w.preempt {
 		cfg.Preempt, cfg.Priority = true, uint8(200-n.index)
@@ -369,7 +371,9 @@ func (n *node) reconcileReadiness() {
 		n.step(election.Serving{OK: !v.Down, Reason: v.Reason, Alive: true})
 		n.step(election.ProvisionalFitness{Value: v.Fitness, Grace: v.Grace})
 	}
+	boot, empty := n.boot, !n.hasVIP && !n.w.shares()
 	n.toPeers(func(other *node) {
+		other.emptyPeers[boot] = empty
 		if pools := n.verdict.LivePools; other.livePools[n.name] != pools {
 			other.livePools[n.name], other.reconcileAt = pools, n.w.now
 		}
@@ -382,11 +386,14 @@ func (n *node) reconcileForwarding() {
 		Config: w.config, Election: n.status(), Actions: n.actions, Paths: map[string]forward.Path{}, Excluded: n.verdict.Excluded,
 		Stopping: n.stopping, Maintenance: n.facts.Maintenance || n.entersMaintenance, HasVIPs: n.hasVIP, BackendsUp: n.facts.Backends.Up, Connections: n.connections(),
 	}
-	in.Node = n.name
+	in.Node, in.CutOff = n.name, n.isolated
+	if !w.safety {
+		in.DampedWait = n.machine.Damping().Wait
+	}
 	for _, other := range w.nodes {
 		if other != n {
 			member := forward.Member{Node: other.name, Boot: other.boot, Addrs: []netip.Addr{other.addr}, MACs: []net.HardwareAddr{other.mac}}
-			in.Paths[other.name] = forward.Path{Member: member, Tested: !n.portDead && !other.portDead, Empty: other.awake() && !other.hasVIP && !w.shares()}
+			in.Paths[other.name] = forward.Path{Member: member, Tested: !n.portDead && !other.portDead, Empty: n.emptyPeers[other.boot]}
 		}
 	}
 	n.planner.SetDirect(w.direct)

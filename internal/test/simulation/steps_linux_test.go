@@ -18,6 +18,7 @@ type round struct {
 	victim   string // the first balancer or witness that was harmed
 	wild     bool   // another one was harmed, too, or a kernel has refused tables: anything may be lost
 	costly   bool   // connections through the proxies may be lost, besides those of a host without power
+	spared   *node  // the active, while only a backup was harmed
 	split    bool
 	lagSince time.Time // since when a kernel may lack copies for a while; zero: none does
 	undos    []undo
@@ -111,6 +112,7 @@ func (w *world) take(s step) {
 		if w.round.steps++; kind.harms {
 			w.harm(n.name)
 		}
+		w.noteSpared(s, n)
 		if do := kind.do(w, n); do != nil {
 			u := undo{do: do}
 			if s.lasts > 0 {

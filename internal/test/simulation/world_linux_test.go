@@ -18,6 +18,7 @@ import (
 
 const (
 	drainTime     = time.Minute
+	pauseTime     = 4 * time.Second
 	tunnelTimeout = time.Hour
 	holdTime      = 3 * time.Second  // of the router
 	calmTime      = 12 * time.Second // without a change of state, after which all must be well
@@ -44,6 +45,7 @@ type world struct {
 
 	arp          [2]netip.Addr // where clients on the segment send to, by their side
 	connections  []*connection
+	routed       []*connection // through a balancer that is a gateway
 	flows        []*flow
 	sessions     []*session
 	ended        map[netip.AddrPort]ending // sessions whose entries may still be somewhere
@@ -72,7 +74,7 @@ func (c *connection) flow() handover.Flow { return handover.Flow{Client: c.addr}
 func newWorld(q sequence, log func(string, ...any)) *world {
 	w := &world{
 		rng: rand.New(rand.NewPCG(q.seed, 0)), logf: log, now: epoch, clientsAt: epoch.Add(calmTime / 2), nodes: make([]*node, 2), ended: map[netip.AddrPort]ending{},
-		config:  forward.Config{Spread: q.has("spread"), ECMP: q.has("ecmp"), Weight: 100, DrainTime: drainTime},
+		config:  forward.Config{Spread: q.has("spread"), ECMP: q.has("ecmp"), Weight: 100, DrainTime: drainTime, PauseTime: pauseTime},
 		preempt: q.has("preempt"), twoNets: q.has("twonets"), streams: q.has("streams"), safety: q.has("safety"), witness: quorum.NewVoter("witness", 1, epoch),
 	}
 	if q.has("trio") {
