@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-var scenes = slices.Concat(slices.Concat(backendScenes(), busyScenes(), balancerScenes(), routineScenes(), networkScenes(), tableScenes())...)
+var scenes = slices.Concat(slices.Concat(backendScenes(), busyScenes(), balancerScenes(), routineScenes(), networkScenes(), gatewayScenes(), tableScenes())...)
 
 // site returns the first part of the scene's name.
 func (s scene) site() string {
@@ -107,12 +107,25 @@ func (t *take) worse() []string {
 	}
 	worse := append(t.results[0].Beyond(peer, t.cost, t.noise), t.results[0].Status.Lacks(t.readings)...)
 	worse = append(worse, t.slower()...)
+	worse = append(worse, t.worseAsGateway(t.results[0].VIPMoves > 0)...)
 	if wrong := t.results[0].Status.Wrong; len(wrong) > 0 {
 		worse = append(worse, wrong[0])
 	}
 	most := func(r kit.Result) int { return max(r.ARPAtStart, r.ARP) }
 	if got, limit := most(t.results[0]), max(kit.InspectionLimit, most(t.results[1])); got > limit && t.Setup.Gateway { // the cables of other sites bunch frames
 		worse = append(worse, fmt.Sprintf("ARP frames in a second: got %d, want at most %d", got, limit))
+	}
+	return worse
+}
+
+// worseAsGateway says where the clients that cross Tandem have suffered more. See kit.Passage.Beyond.
+func (t *take) worseAsGateway(moved bool) (worse []string) {
+	tandem, peer := t.results[0], t.results[1]
+	for _, loss := range tandem.Outbound.Beyond(peer.Outbound, moved) {
+		worse = append(worse, "outbound: "+loss)
+	}
+	for _, loss := range tandem.Forwarded.Beyond(peer.Forwarded, moved) {
+		worse = append(worse, "forwarded port: "+loss)
 	}
 	return worse
 }
@@ -138,7 +151,7 @@ func (t *take) verdict() string {
 		return "NOT RUN: " + t.err.Error()
 	case len(t.worse()) > 0:
 		return "WORSE: " + strings.Join(t.worse(), "; ")
-	case len(tandem.Beyond(peer, t.noise)) > 0, extraWait > t.chanceWait:
+	case len(tandem.Beyond(peer, t.noise)) > 0, extraWait > t.chanceWait, len(t.worseAsGateway(false)) > 0:
 		return "behind, by a known loss"
 	case len(tandem.Beyond(peer)) > 0, extraWait > 0:
 		return "within the noise"
@@ -153,7 +166,8 @@ func printTakes(out io.Writer, contenders []contender, takes []*take) error {
 	}
 	fmt.Fprintln(out, "Each cell has", strings.Join(names, " / "))
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "scene\trequests\tin time\t%s\twaited (s)\tslowest (s)\tslowest order (s)\tARP/s at start\tARP/s\tstatus right\tverdict\n", strings.Join(kit.LossNames, "\t"))
+	fmt.Fprintf(w, "scene\trequests\tin time\t%s\twaited (s)\tslowest (s)\tslowest order (s)\tARP/s at start\tARP/s\t%s\tstatus right\tverdict\n", strings.Join(kit.LossNames, "\t"),
+		"outbound gap (s)\tforwarded gap (s)\trouted stall (s)\trouted cut")
 	for _, t := range takes {
 		cell := func(value func(kit.Result) any) {
 			var all []string
@@ -173,6 +187,10 @@ func printTakes(out io.Writer, contenders []contender, takes []*take) error {
 		cell(func(r kit.Result) any { return fmt.Sprintf("%.2f", r.SlowestOrder.Seconds()) })
 		cell(func(r kit.Result) any { return r.ARPAtStart })
 		cell(func(r kit.Result) any { return r.ARP })
+		cell(func(r kit.Result) any { return fmt.Sprintf("%.2f", r.Outbound.Gap.Seconds()) })
+		cell(func(r kit.Result) any { return fmt.Sprintf("%.2f", r.Forwarded.Gap.Seconds()) })
+		cell(func(r kit.Result) any { return fmt.Sprintf("%.2f", max(r.Outbound.Stall, r.Forwarded.Stall).Seconds()) })
+		cell(func(r kit.Result) any { return r.Outbound.Cut + r.Forwarded.Cut })
 		v := t.results[0].Status
 		fmt.Fprintf(w, "%d of %d, %d in an outage\t", v.Failing+v.Serving-len(v.Wrong), v.Failing+v.Serving, v.Failing)
 		fmt.Fprintln(w, t.verdict())

@@ -21,6 +21,8 @@ func TestVerdictsOfAScene(t *testing.T) {
 		"WORSE: seconds waited": {Status: showsOutage, Waited: 26 * time.Second},
 		"behind, by":            {Status: showsOutage, Waited: 21 * time.Second},
 		"within":                {Status: showsOutage, Waited: 16 * time.Second},
+		"WORSE: outbound":       {Status: showsOutage, Outbound: kit.Passage{Gap: 2 * time.Second}},
+		"WORSE: forwarded port": {Status: showsOutage, Forwarded: kit.Passage{Cut: 1}},
 		"WORSE: readings":       {},
 	} {
 		if got := (&take{scene: s, results: []kit.Result{r, {}}}).verdict(); !strings.HasPrefix(got, want) {

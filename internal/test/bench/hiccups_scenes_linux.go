@@ -290,6 +290,26 @@ func networkScenes() [][]scene {
 	}
 }
 
+// gatewayScenes have a client inside that goes out through the VIP, and one whose port is forwarded.
+func gatewayScenes() [][]scene {
+	const ms, s = time.Millisecond, time.Second
+	var (
+		gateway  = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 4, Inside: true}
+		visitors = kit.Load{Rate: 10, Fresh: true}
+
+		pause     = kit.ActivePause(300*ms, kit.Queued) // two of them start the damping
+		stall     = kit.SwitchStall(2*s, kit.Lost)
+		powerLoss = kit.ActivePowerLoss.Varying(kit.Losses{Failed: 1}) // the request that is under way
+	)
+	return [][]scene{
+		series("gateway/backup-killed-then-stall", gateway, visitors, 0, kit.BackupKill, stall),
+		series("gateway/damped-then-backup-off", gateway, visitors, 3, pause, pause, pause, kit.BackupPowerLoss),
+		rows("gateway", gateway, visitors, kit.BackupPowerLoss, kit.BackupPause(2500*ms, kit.Lost), stall, kit.SwitchStall(5*s, kit.Queued),
+			kit.ActivePause(s, kit.Queued), kit.ActivePause(2500*ms, kit.Lost), kit.Handover()),
+		failing(rows("gateway", gateway, visitors, powerLoss)),
+	}
+}
+
 // tableScenes lets each fault of the table last for two seconds, which is less than keepalived needs to notice a silence.
 // A drain that cuts sessions does so within the scene.
 func tableScenes() (all [][]scene) {

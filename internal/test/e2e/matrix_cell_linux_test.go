@@ -14,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/fault"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/kit"
 )
 
 // cell is the site of one mode in one of the surroundings:
@@ -32,7 +33,7 @@ type cell struct {
 }
 
 var (
-	cellNumbers  = map[string]int{"router": 1, "lb1": 11, "lb2": 12, "lb3": 13, "web1": 21, "web2": 22, cellPartner: 31}
+	cellNumbers  = map[string]int{"router": 1, "lb1": 11, "lb2": 12, "lb3": 13, "web1": 21, "web2": 22, cellPartner: 31, cellInside: 32}
 	cellBackends = []string{"web1", "web2"}
 )
 
@@ -113,6 +114,9 @@ func buildCell(t testing.TB, m mode, s surroundings) *cell {
 	if m.vrrp {
 		c.addPartner()
 	}
+	if m.gateway {
+		c.addInside()
+	}
 	c.conf, c.file = c.configuration(), filepath.Join(c.dir, "tandem.toml")
 	write(t, c.file, c.conf)
 	return c
@@ -167,6 +171,9 @@ func (c *cell) prepareRouterAndClient(network *lab.Lab) {
 			ct state established,related accept
 			tcp dport 80 tcp flags & (syn|ack) == syn accept
 		}; }`)
+	}
+	if c.firewall && c.gateway {
+		c.nft("router", fmt.Sprintf("add rule inet firewall forward tcp dport { %d, %d } tcp flags & (syn|ack) == syn accept", kit.EchoPort, kit.ForwardedPort))
 	}
 	if c.announce != "" {
 		c.startBIRD()
@@ -226,6 +233,10 @@ func (c *cell) prepareBalancer(name string) {
 			ct state invalid drop
 			ct status dnat accept
 		}; }`)
+	}
+	if c.gateway {
+		c.sysctl(name, map[string]string{"ipv4/ip_forward": "1", "ipv6/conf/all/forwarding": "1"})
+		c.nft(name, kit.GatewayRules(c.vip, c.onLAN(cellInside)))
 	}
 	if c.frontend == "" {
 		c.serve(name)

@@ -27,6 +27,7 @@ type mode struct {
 	announce string // by BGP, for a VIP in no subnet
 	safety   bool   // three balancers vote, whatever the surroundings
 	vrrp     bool   // a keepalived is the partner, from which a handover takes the VIP
+	gateway  bool   // the balancers also route and translate for a host inside, by rules of their own
 }
 
 var modes = []mode{
@@ -41,6 +42,7 @@ var modes = []mode{
 	{name: "bgp-safety", frontend: "http", announce: "active", safety: true},
 	{name: "nat", frontend: "nat"},
 	{name: "vrrp", frontend: "http", vrrp: true},
+	{name: "gateway", frontend: "http", gateway: true},
 }
 
 // everyBalancerCarries reports whether a backup has clients, too.
@@ -183,6 +185,11 @@ func combinations() (all []combination) {
 				all = append(all, combination{m, allSurroundings[j], e})
 			}
 		}
+		if m.gateway {
+			for _, e := range gatewayEvents {
+				all = append(all, combination{m, allSurroundings[3], e}, combination{m, allSurroundings[4], e})
+			}
+		}
 		if m.announce != "" {
 			onBackup := sessionShut
 			onBackup.name, onBackup.backup = "backups-session-shut", true
@@ -195,8 +202,8 @@ func combinations() (all []combination) {
 	return all
 }
 
-// tableCombinations returns a cell with the proxy and one with NAT for each fault of the table that is none of the events.
-// Their outages are left to 'bench promises'. A split promises nothing that a cell could check.
+// tableCombinations returns a cell with the proxy, one with NAT and one with a gateway for each fault of the table that is none
+// of the events. Their outages are left to 'bench promises'. A split promises nothing that a cell could check.
 func tableCombinations() (all []combination) {
 	for _, r := range fault.Table {
 		if r.Cost == fault.Everything || slices.ContainsFunc(events, func(e incident) bool { return e.name == r.Name }) {
@@ -207,7 +214,7 @@ func tableCombinations() (all []combination) {
 			e.outage = always(0)
 		}
 		for _, m := range modes {
-			if m.name == "proxy" || m.name == "nat" {
+			if m.name == "proxy" || m.name == "nat" || m.gateway && r.Name != "nft-flush" { // that removes the gateway's own rules
 				all = append(all, combination{m, allSurroundings[0], e})
 			}
 		}
@@ -288,7 +295,7 @@ func TestMatrix(t *testing.T) {
 			if !combined.in(short) {
 				testenv.ForFullCI(t)
 			}
-			if combined.event.onOlderKernel {
+			if combined.event.onOlderKernel && !combined.gateway { // package handover tries its rules there
 				tagged(t, kernelMatrix)
 			}
 			newCell(t, combined.mode, combined.surroundings).undergo(combined.event)
@@ -344,7 +351,7 @@ func (c *cell) undergo(e incident) (outage time.Duration) {
 		lb = c.besides(lb)[0]
 	}
 	promised := c.promisesNoLoss()
-	clients := c.startClients()
+	clients, crossers := c.startClients(), c.startCrossers()
 	if c.frontend == "nat" && !e.backup {
 		c.untilCopiedFrom(lb, c.besides(lb)...)
 	}
@@ -361,6 +368,7 @@ func (c *cell) undergo(e incident) (outage time.Duration) {
 	}
 	clients.untilServed()
 	outage = clients.outage(began)
+	crossers.finish(e.backup)
 
 	if e.name == "handover" {
 		promised = strings.Contains(printed, "no connection was lost")
@@ -381,6 +389,7 @@ func (c *cell) undergo(e incident) (outage time.Duration) {
 	undo()
 	c.untilHealthy()
 	c.startClients().untilServed()
+	c.startCrossers().finish(true)
 	if c.vrrp {
 		c.until("keepalived does not have the VIP", func() (bool, string) { return !c.hasVIP(cellPartner), "" })
 	}

@@ -18,6 +18,14 @@ var vip6 = netip.MustParseAddr("fd42::42")
 
 func onSegment(last int) netip.Addr { return netip.AddrFrom4([4]byte{192, 168, 42, byte(last)}) }
 
+// onInside returns an address on the network of Setup.Inside.
+func onInside(last int) netip.Addr { return netip.AddrFrom4([4]byte{10, 2, 0, byte(last)}) }
+
+var insideVIP, insideHost = onInside(1), onInside(2)
+
+// insideDevice is the balancers' interface on that network.
+const insideDevice = "eth1"
+
 const (
 	sitePort     = 80
 	appPort      = 3000
@@ -54,6 +62,7 @@ type Setup struct {
 	MoreVIPs    int
 	Inspection  bool // the switch shuts a balancer's port beyond InspectionLimit
 	TwoNetworks bool // the backends and Tandem's join are on a second one
+	Inside      bool // the balancers are the gateway of a second one, in place of TwoNetworks
 
 	IPv6 bool // there is a VIP of IPv6, too, until a balancer reboots
 	Feed bool // the site has the frontend that an Audience listens to
@@ -98,6 +107,9 @@ func (s Setup) backend(i int) string {
 }
 
 func (s Setup) tandemConf() string {
+	if s.Inside { // if one VIP of a group names its interface, all must
+		s.VIP = "interface = 'eth0'\n" + s.VIP
+	}
 	var b strings.Builder
 	fmt.Fprintf(&b, `[cluster]
 join = ["%v", "%v"]
@@ -146,6 +158,9 @@ maxconn = %d
 	}
 	if s.IPv6 {
 		fmt.Fprintf(&b, "[[vip]]\naddress = '%v'\n", vip6)
+	}
+	if s.Inside {
+		fmt.Fprintf(&b, "[[vip]]\naddress = '%v'\ninterface = '%s'\n", insideVIP, insideDevice)
 	}
 	for i := 1; i <= s.MoreVIPs; i++ {
 		fmt.Fprintf(&b, "[[vip]]\naddress = '%v'\n", onSegment(42+i))
@@ -202,6 +217,9 @@ func (s Setup) keepalivedConf(balancer int) string {
 	more := list
 	for i := 1; i <= s.MoreVIPs; i++ {
 		more += fmt.Sprintf("\t\t%v/24\n", onSegment(42+i))
+	}
+	if s.Inside {
+		more += fmt.Sprintf("\t\t%v/24 dev %s\n", insideVIP, insideDevice)
 	}
 	if s.IPv6 {
 		more = fmt.Sprintf("virtual_ipaddress_excluded {\n\t\t%v/64\n\t}\n\t%s", vip6, more)

@@ -92,6 +92,7 @@ var (
 	BackendPowerLoss = OfBackend("backend-power-loss", 14*time.Second, fault.PowerLoss.ForGood())
 	ActivePowerLoss  = OfActive("power-loss", 6*time.Second, fault.PowerLoss.ForGood())
 	BackupPowerLoss  = OfActive("backup-power-loss", 3*time.Second, fault.PowerLoss.On(fault.Peers).ForGood())
+	BackupKill       = OfActive("backup-kill", 3*time.Second, fault.KillAll.On(fault.Peers))
 	ActiveCutOff     = OfActive("active-cut-off", 20*time.Second, fault.BackendsLost.ForGood()).Costing(oneMove)
 	ActiveUplinkLoss = OfActive("active-uplink-loss", 10*time.Second, fault.UplinkLoss)
 

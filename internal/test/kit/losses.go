@@ -55,9 +55,38 @@ type Result struct {
 	InTime       int           // requests that were served within inTime
 	Status       Verdict
 
+	Outbound, Forwarded Passage // with Setup.Inside: of the client inside, and of the one whose port is forwarded
+
 	FirstFailure string // of a request; "": none has failed
 
 	ARPAtStart, ARP int // the most ARP and NDP frames of a balancer's host in a second, before and under the load
+}
+
+// A Passage is what a Crosser has suffered.
+type Passage struct {
+	Gap   time.Duration // the longest time in which no new connection was served
+	Stall time.Duration // the longest wait for an echo in a session
+	Cut   int           // sessions that ended
+}
+
+// Beyond describes where the passage was worse than the peer's. A gap may be longer by what ARP takes to ask again. TCP doubles
+// its pauses, so that a stall may be twice as long. Sessions are not judged if the VIP has moved, since neither product copies
+// them, and chance decides which ones the new gateway picks up.
+func (p Passage) Beyond(peer Passage, moved bool) (worse []string) {
+	const slack = 1500 * time.Millisecond
+	if limit := peer.Gap + slack; p.Gap > limit {
+		worse = append(worse, fmt.Sprintf("seconds without a new connection: got %.1f, want at most %.1f", p.Gap.Seconds(), limit.Seconds()))
+	}
+	if moved {
+		return worse
+	}
+	if limit := 2*peer.Stall + slack; p.Stall > limit && p.Cut >= peer.Cut {
+		worse = append(worse, fmt.Sprintf("seconds that a session stalled: got %.1f, want at most %.1f", p.Stall.Seconds(), limit.Seconds()))
+	}
+	if p.Cut > peer.Cut {
+		worse = append(worse, fmt.Sprintf("sessions cut: got %d, want at most %d", p.Cut, peer.Cut))
+	}
+	return worse
 }
 
 // usualDelay is what a client does not feel as a wait.

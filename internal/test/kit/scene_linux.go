@@ -52,7 +52,10 @@ func (sc Scene) Play(ctx context.Context, c Config) (r Result, err error) {
 	if s.Tandem != "" {
 		s.clients.running.Go(func() { s.audit.Watch(sending, s.client.Dial, VIP, onSegment(11), onSegment(12)) })
 	}
-	err = sleep(ctx, leadTime)
+	crossed, err := s.startCrossing(sending)
+	if err == nil {
+		err = sleep(ctx, leadTime)
+	}
 	for i, f := range sc.Faults {
 		if err == nil && i > 0 { // so that each balancer that has been active has sessions
 			s.clients.openSessions(sending)
@@ -64,6 +67,7 @@ func (sc Scene) Play(ctx context.Context, c Config) (r Result, err error) {
 	}
 	stop()
 	r = s.clients.wait()
+	r.Outbound, r.Forwarded = crossed()
 	r.VIPMoves = <-moves
 	if r.VIPMoves == 0 { // then a backend has lost the connection, and chance decides which one had it
 		r.Unaware = 0

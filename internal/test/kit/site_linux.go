@@ -34,6 +34,7 @@ type Site struct {
 	lab                 *lab.Lab
 	client              *site.Machine
 	home                *site.Machine // behind the client, which is its router
+	inside              *site.Machine // behind the balancers; nil without Setup.Inside
 	balancers, backends []*site.Machine
 	active, backup      *site.Machine // when the present fault began
 	clients             *clients
@@ -50,7 +51,7 @@ type Site struct {
 func (s *Site) build(cabled []string) (err error) {
 	s.holders = make(map[*site.Machine]*lab.Process)
 	s.apps = make(map[*site.Machine]*lab.Process)
-	if s.lab, err = lab.New(lab.Config{Segments: []string{"lan", "back", "home"}, Cabled: cabled}); err != nil {
+	if s.lab, err = lab.New(lab.Config{Segments: []string{"lan", "back", "home", "inside"}, Cabled: cabled}); err != nil {
 		return err
 	}
 	clientFiles := map[string]string{"front.cfg": portChecksConf, "router.nft": routerRules}
@@ -78,7 +79,7 @@ func (s *Site) build(cabled []string) (err error) {
 		}
 		s.balancers = append(s.balancers, m)
 	}
-	return errors.Join(s.buildNetwork(), s.buildHome(), each(s.backends, s.startBackend))
+	return errors.Join(s.buildNetwork(), s.buildHome(), s.buildInside(), each(s.backends, s.startBackend))
 }
 
 func (s *Site) addHost(name string, number int, files map[string]string) (*site.Machine, error) {
@@ -147,8 +148,9 @@ func (s *Site) agentArgs() []string {
 	}
 }
 
-func (s *Site) startBalancer(m *site.Machine) (err error) {
-	if s.Tandem == "" {
+func (s *Site) startBalancer(m *site.Machine) error {
+	err := s.routeForInside(m)
+	if err == nil && s.Tandem == "" {
 		err = s.start(m, "/usr/sbin/haproxy", "-db", "-f", "haproxy.cfg")
 	}
 	return errors.Join(err, s.startHolder(m))
