@@ -86,10 +86,13 @@ func TestAbandonedPOSTsDoNotFillTheQueueOfTheOthers(t *testing.T) {
 }
 
 func TestAnAbandonedPOSTIsSentThoughOthersAlwaysWait(t *testing.T) {
-	j := newJam(t, 100)
+	j := newJam(t, 200)
 	j.closeAfter(time.Second, j.queue("POST", "/left"))
 	for range 100 {
 		j.queue("POST", "/waits")
 	}
-	j.wantOrder(slices.Insert(slices.Repeat([]string{"/waits"}, 100), 16, "/left")...)
+	sixteen := slices.Repeat([]string{"/waits"}, 16)
+	j.wantOrder(sixteen[:10]...)
+	j.closeAfter(time.Second, j.queue("POST", "/later")) // the pool is overloaded, so the count begins anew
+	j.wantOrder(slices.Concat(sixteen, []string{"/left"}, sixteen, []string{"/later"})...)
 }

@@ -23,6 +23,7 @@ type queueKey struct {
 }
 
 // maxOvertakes is how many requests may overtake the deferred ones in a row. So a pool that is always busy still gets them.
+// The count begins anew whenever a client gives up, since an overloaded pool needs every place to catch up.
 const maxOvertakes = 16
 
 // queueEntry is a request's place in a queue.
@@ -62,6 +63,7 @@ func (x *exchange) deferInQueue() {
 	}
 	x.unlinkFromQueue()
 	x.joinQueue(queueKey{q.pool, true}, until)
+	q.pool.overtakes.Store(0)
 	q.pool.wakeQueues() // it may have been the one that the deferred requests waited for
 }
 
