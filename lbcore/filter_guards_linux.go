@@ -68,6 +68,27 @@ func newGuardRateFilter(v *frontendView, _ *ruleAction) filter {
 	})
 }
 
+// newGuardBodyLimitFilter narrows the limit of the body to that of a guard. A limit above the frontend's protects nothing.
+func newGuardBodyLimitFilter(v *frontendView, rule *ruleAction) filter {
+	if !v.hasGuards() {
+		return nil
+	}
+	own := v.bodyLimitOf(rule)
+	isBelow := func(limit, other int64) bool { return limit > 0 && (other == 0 || limit < other) }
+	return filterFunc(func(x *exchange) step {
+		lowest := own
+		for _, k := range x.guards {
+			if limit := v.rules.actions[k].BodyLimit; isBelow(limit, v.cfg.Limits.Body) && isBelow(limit, lowest) {
+				lowest = limit
+			}
+		}
+		if lowest == own {
+			return proceed
+		}
+		return x.limitBody(lowest)
+	})
+}
+
 // newGuardAuthFilter demands the password of each guard. It is the last filter that needs the guards.
 func newGuardAuthFilter(v *frontendView, _ *ruleAction) filter {
 	if !v.hasGuards() {

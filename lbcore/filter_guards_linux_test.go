@@ -1,7 +1,9 @@
 package lbcore_test
 
 import (
+	"net/http"
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -35,6 +37,7 @@ func TestProtectionCoversOtherCaseAndRewrittenPaths(t *testing.T) {
 		"a rule's password":      {rule: admin(func(r *route.Rule) { r.Auth = "staff" }), want: 401},
 		"a rule's refusal":       {rule: admin(func(r *route.Rule) { r.Status = 410 }), want: 410},
 		"a rule's rate":          {rule: admin(func(r *route.Rule) { r.Rate = once }), want: 429},
+		"a rule's redirect":      {rule: admin(func(r *route.Rule) { r.NotSources, r.Redirect = office, "/login" }), want: 302},
 		"a rule's own filter": {
 			rule:   admin(func(r *route.Rule) { r.Filters = []string{"office"} }),
 			filter: route.Filter{Rule: route.Rule{Name: "office"}, Attached: true, Allow: office}, want: 403,
@@ -93,4 +96,26 @@ func TestARequestMeetsThePasswordsOfAllRulesThatCoverIt(t *testing.T) {
 	if _, body := l.expectStatus(t, 200, "www", "/Root", basic("ann", "secret")); body != "web POST www /Root" {
 		t.Errorf("routing is not exact: %q", body)
 	}
+}
+
+func TestOnlyALowerLimitOfTheBodyCoversOtherSpellings(t *testing.T) {
+	l := withRules(t, "web")
+	l.fe.Limits.Body = 20
+	l.fe.Rules = []route.Rule{
+		{Name: "small", Prefixes: []string{"/small"}, BodyLimit: 10},
+		{Name: "large", Prefixes: []string{"/large"}, BodyLimit: 30},
+		{Name: "v2", Prefixes: []string{"/v2"}, ReplacePrefix: "/", BodyLimit: 40},
+	}
+	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
+	for _, tc := range []struct {
+		path       string
+		size, want int
+	}{{"/Small", 10, 200}, {"/Small", 11, 413}, {"/v2/small", 11, 413}, {"/Large", 21, 413}, {"/v2/large", 40, 200}} {
+		resp, err := http.Post("http://"+l.addr+tc.path, "text/plain", strings.NewReader(strings.Repeat("x", tc.size)))
+		must(t, err)
+		if resp.Body.Close(); resp.StatusCode != tc.want {
+			t.Errorf("%d bytes to %s: %d, want %d", tc.size, tc.path, resp.StatusCode, tc.want)
+		}
+	}
+	http.DefaultClient.CloseIdleConnections()
 }

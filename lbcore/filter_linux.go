@@ -35,6 +35,7 @@ var (
 		newRuleRateFilter,
 		newGuardRateFilter,
 		newBodyLimitFilter,
+		newGuardBodyLimitFilter,
 		newURLRedirect,
 		newTableAuthFilter,
 		newAuthFilter,

@@ -82,21 +82,28 @@ func (x *exchange) noRule() step {
 
 // newBodyLimitFilter narrows the limit of the body. The head was parsed with the widest limit of all rules.
 func newBodyLimitFilter(v *frontendView, rule *ruleAction) filter {
-	maximum := v.cfg.Limits.Body
-	if rule != nil {
-		maximum = cmp.Or(rule.BodyLimit, maximum)
-	}
+	maximum := v.bodyLimitOf(rule)
 	if maximum == v.limits.Body {
 		return nil
 	}
-	return filterFunc(func(x *exchange) step {
-		x.toBackend.body.Reset(x.req.Body, maximum, false)
-		if x.req.Body.Kind != http1.Length || x.req.Body.Length <= maximum {
-			return proceed
-		}
-		x.c.count().refuse(413)
-		return x.reject(413, "body-too-large")
-	})
+	return filterFunc(func(x *exchange) step { return x.limitBody(maximum) })
+}
+
+// bodyLimitOf returns the limit for the requests of a rule, which may be nil. 0 means that there is none.
+func (v *frontendView) bodyLimitOf(rule *ruleAction) int64 {
+	if rule == nil {
+		return v.cfg.Limits.Body
+	}
+	return cmp.Or(rule.BodyLimit, v.cfg.Limits.Body)
+}
+
+func (x *exchange) limitBody(maximum int64) step {
+	x.toBackend.body.Reset(x.req.Body, maximum, false)
+	if x.req.Body.Kind != http1.Length || x.req.Body.Length <= maximum {
+		return proceed
+	}
+	x.c.count().refuse(413)
+	return x.reject(413, "body-too-large")
 }
 
 // newRuleReply responds for a rule that has a fixed response, or no pool to send the request to.

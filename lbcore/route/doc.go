@@ -1,5 +1,5 @@
 // Package route decides which of a frontend's rules a request matches, and what happens to its target. It is
-// pure: no clock, socket, goroutine or global, and [Table.Match] allocates nothing.
+// pure: no clock, socket, goroutine or global state, and [Table.Match] allocates nothing.
 //
 // Rules have an order, and the first one that fits decides. A condition that a rule leaves out fits everything.
 // If a rule has several hosts, methods or paths, one of them must fit. If it has several headers or

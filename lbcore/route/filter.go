@@ -262,6 +262,7 @@ func (f *Filter) effects() []string {
 // Filters is a list of filters, ready for use. It is immutable.
 type Filters struct {
 	rules      []rule
+	given      []Filter
 	guards     []*guard // one for each filter; nil unless it protects some paths
 	guarding   bool     // some are not nil
 	protective uint64
@@ -300,6 +301,7 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 		before, after := names.split(f.Rule)
 		t.rules, t.signInRules = append(t.rules, newRule(&before)), append(t.signInRules, newRule(&after))
 		t.rules[i].refusal = guard
+		t.given = append(t.given, f)
 		if t.guards = append(t.guards, nil); t.rules[i].byPath && f.guards() && !f.Attached {
 			t.guards[i], t.guarding = new(newGuard(t.rules[i], i)), true
 		}

@@ -2,6 +2,7 @@ package route
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +12,11 @@ type noFields struct{}
 
 func (noFields) NumFields() int                 { return 0 }
 func (noFields) Field(int) (name, value []byte) { return nil, nil }
+
+var (
+	office    = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+	everybody = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
+)
 
 func requestFor(path string) *Request {
 	return &Request{Method: []byte("GET"), Host: []byte("www"), Path: []byte(path), Fields: noFields{}}
@@ -27,6 +33,9 @@ func withManyGuards(rules []Rule) (all []Rule) {
 func TestProtect(t *testing.T) {
 	strip := Rule{Name: "v2", Prefixes: []string{"/v2"}, ReplacePrefix: "/"}
 	admin := Rule{Name: "admin", Prefixes: []string{"/admin"}, Auth: "staff"}
+	api := Rule{Name: "api", Prefixes: []string{"/api"}, ReplacePrefix: "/", Pool: "api"}
+	manage := Rule{Name: "manage", Prefixes: []string{"/manage"}, ReplacePrefix: "/admin"}
+	closed := Rule{Name: "closed", Prefixes: []string{"/admin"}, Status: 403}
 	for name, tc := range map[string]struct {
 		rules []Rule
 		want  map[string]string // by path: the rule that it follows, and the others that protect it
@@ -83,6 +92,108 @@ func TestProtect(t *testing.T) {
 			[]Rule{{Name: "api", Prefixes: []string{"/api"}, ReplacePrefix: "/", Pool: "api"}, admin},
 			map[string]string{"/api/admin": "api"},
 		},
+		"a front controller": {
+			[]Rule{{Name: "php", Regex: `\.php(/|$)`, Status: 404}, {Name: "front", Regex: `^/(.*)$`, Rewrite: "/index.php/$1"}},
+			map[string]string{"/": "front", "/about": "front", "/x.php": "php", "/x.PHP/y": "php"},
+		},
+		"a front controller behind rules for other requests": {
+			[]Rule{
+				{Name: "static", Regex: `\.css$`},
+				{Name: "blog", Hosts: []string{"blog"}},
+				{Name: "php", Regex: `^/[^/]+\.php$`, Status: 404},
+				{Name: "front", Hosts: []string{"www"}, Regex: `^/(\w+)$`, Rewrite: "/$1.php"},
+			},
+			map[string]string{"/about": "front", "/about.php": "php"},
+		},
+		"a rule that leads to a password": {[]Rule{manage, admin}, map[string]string{"/manage/x": "manage+admin"}},
+		"a rule that leads to a second password": {
+			[]Rule{admin, {Name: "partner", Prefixes: []string{"/partner"}, ReplacePrefix: "/admin/partner", Auth: "partner"}},
+			map[string]string{"/partner": "partner", "/partner/x": "partner"},
+		},
+		"a client that leads itself to a second password": {
+			[]Rule{admin, {Name: "v2", Prefixes: []string{"/v2"}, ReplacePrefix: "/", Auth: "guests"}},
+			map[string]string{"/v2/admin": "v2+admin"},
+		},
+		"the only way to refused paths": {
+			[]Rule{manage, closed, {Name: "keys", Prefixes: []string{"/admin/keys"}, Status: 403}},
+			map[string]string{"/manage/x": "manage", "/manage/keys": "keys"},
+		},
+		"a way to paths that are refused to some": {
+			[]Rule{manage, {Name: "outside", Prefixes: []string{"/admin"}, NotSources: office, Status: 403}},
+			map[string]string{"/manage/x": "outside"},
+		},
+		"a way to paths that an earlier rule opens to some": {
+			[]Rule{manage, {Name: "office", Prefixes: []string{"/admin"}, Sources: office}, closed},
+			map[string]string{"/manage/x": "closed"},
+		},
+		"a refusal of odd characters exempts no rule": {
+			[]Rule{strip, manage, {Name: "odd", Regex: `^/secret|^/admin/[^/]*$|[^ -~]`, Status: 403}},
+			map[string]string{"/v2/secret": "odd", "/manage/x": "odd", "/manage/x/y": "manage"},
+		},
+		"refusals of another pool's paths": {
+			[]Rule{api, {Name: "root", Paths: []string{"/"}, Status: 404}, {Name: "metrics", Regex: `^/(metrics|debug)`, Status: 403}},
+			map[string]string{"/api": "api", "/api/": "api", "/api/metrics": "api", "/Metrics": "metrics"},
+		},
+		"a refusal of paths that some clients reach in that pool": {
+			[]Rule{api, {Name: "office", Prefixes: []string{"/admin"}, Sources: office, Pool: "api"}, closed},
+			map[string]string{"/api/Admin": "closed"},
+		},
+		"a refusal below a path of that pool": {
+			[]Rule{api, {Name: "re", Regex: `^/shop/(admin|keys)`, Status: 403}, {Name: "shop", Prefixes: []string{"/shop"}, Pool: "api"}},
+			map[string]string{"/api/shop/admin": "re"},
+		},
+		"a client cannot choose the pool that counts": {
+			[]Rule{strip, closed, {Name: "css", Regex: `\.css$`, Pool: "static"}, {Name: "get", Methods: []string{"GET"}, Pool: "cache"}},
+			map[string]string{"/v2/admin/x.css": "closed"},
+		},
+		"a negated class": {
+			[]Rule{{Name: "re", Regex: `^/order/.*[^A-Z0-9]`, Status: 400}},
+			map[string]string{"/order/AB12": "", "/Order/AB12": "", "/order/ab12": "re", "/ORDER/AB-12": "re"},
+		},
+		"a refusal of the other spellings": {
+			[]Rule{{Name: "re", Regex: `^/(Admin|ADMIN|secret)`, Status: 404}},
+			map[string]string{"/admin": "", "/Admin": "re", "/ADMIN": "re", "/Secret": "re"},
+		},
+		"a list of the other spellings": {
+			[]Rule{{Name: "list", Prefixes: []string{"/Admin", "/ADMIN", "/.git"}, Status: 404}},
+			map[string]string{"/admin": "", "/Admin": "list", "/.GIT/x": "list", "/.gitx": ""},
+		},
+		"a list that includes lower case": {
+			[]Rule{{Name: "re", Regex: `^/(admin|Admin)\b`, Status: 404}},
+			map[string]string{"/aDMIN": "re", "/admın": "re"},
+		},
+		"one spelling with capitals": {
+			[]Rule{{Name: "gone", Prefixes: []string{"/API"}, Status: 410}, {Name: "re", Regex: `^/Keys\b`, Status: 403}},
+			map[string]string{"/api/x": "gone", "/keys": "re"},
+		},
+		"a final slash": {
+			[]Rule{
+				{Name: "docs", Paths: []string{"/docs/"}, Status: 403},
+				{Name: "secret", Regex: `^/secret/$`, Auth: "staff"},
+				{Name: "either", Regex: `^/(one|two)/$|^/users/\d+(\.json|$)`, Status: 403},
+			},
+			map[string]string{"/docs": "docs", "/secret": "+secret", "/SECRET": "+secret", "/secret/x": "", "/two": "either", "/users/1/": "either"},
+		},
+		"refusals that are about the final slash": {
+			[]Rule{{Name: "listing", Regex: `^/files/.*/$`, Status: 403}, {Name: "bare", Regex: `^/dirs/.*[^/]$`, Status: 403}},
+			map[string]string{"/files/a": "", "/files/a/": "listing", "/dirs/a/": "", "/dirs/a": "bare"},
+		},
+		"a redirect of strangers": {
+			[]Rule{strip, {Name: "login", Prefixes: []string{"/admin"}, NotSources: office, Redirect: "/login"}},
+			map[string]string{"/Admin": "login", "/v2/admin": "login", "/login": ""},
+		},
+		"redirects that are routing, or would loop": {
+			[]Rule{
+				{Name: "moved", Prefixes: []string{"/old"}, Redirect: "/new"},
+				{Name: "case", Prefixes: []string{"/Docs"}, NotSources: office, Redirect: "https://{host}/docs/{query}"},
+				{Name: "slash", Paths: []string{"/shop"}, NotSources: office, Redirect: "{path}/"},
+			},
+			map[string]string{"/Old": "", "/docs/": "", "/shop/": ""},
+		},
+		"a limit of the body": {
+			[]Rule{strip, {Name: "upload", Prefixes: []string{"/upload"}, BodyLimit: 10}},
+			map[string]string{"/Upload": "+upload", "/v2/upload": "v2+upload"},
+		},
 		"a split that includes the pool": {
 			[]Rule{{Name: "api", Prefixes: []string{"/api"}, ReplacePrefix: "/", Split: []Share{{"api", 1}, {"web", 1}}}, admin},
 			map[string]string{"/api/admin": "api+admin"},
@@ -132,6 +243,112 @@ func TestWhichFiltersSeeTheRewrittenPath(t *testing.T) {
 		if got := filters.AfterRewrite(table, 0) != 0; got != tc.want {
 			t.Errorf("%+v: %v, want %v", tc.filter, got, tc.want)
 		}
+	}
+}
+
+func TestAFrontendWithoutAPoolRefusesOtherSpellingsOfWhatNoRuleTakes(t *testing.T) {
+	rules := []Rule{
+		{Name: "v2", Prefixes: []string{"/v2"}, ReplacePrefix: "/", Pool: "web"},
+		{Name: "app", Prefixes: []string{"/app"}, ReplacePrefix: "/", Pool: "app"},
+		{Name: "open", NotPrefixes: []string{"/admin", "/api"}, Pool: "web"},
+		{Name: "api", Prefixes: []string{"/api"}, Pool: "api"},
+	}
+	for pool, want := range map[string]map[string]int{
+		"":      {"/admin": noRule, "/Admin": noRule, "/v2/admin": noRule, "/app/admin": 1, "/Shop": 2, "/API": 2, "/api": 3},
+		"other": {"/Admin": 2, "/v2/admin": 0},
+	} {
+		table, err := CompileFor(rules, pool)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for path, rule := range want {
+			if got := table.Explain(requestFor(path)).Winner; got != rule {
+				t.Errorf("with the pool %q, %s follows rule %d, want %d", pool, path, got, rule)
+			}
+		}
+	}
+}
+
+func TestWhichRulesAreExemptFromAFilter(t *testing.T) {
+	password := func(prefix, users string) Filter {
+		return Filter{Rule: Rule{Name: users, Prefixes: []string{prefix}, Auth: users}}
+	}
+	admin := password("/admin", "staff")
+	api := Rule{Prefixes: []string{"/api"}, ReplacePrefix: "/", Pool: "api"}
+	partner := Rule{Prefixes: []string{"/partner"}, ReplacePrefix: "/admin/partner"}
+	withPassword, forAPI := partner, admin
+	withPassword.Auth, forAPI.Pools = "partner", []string{"api"}
+	for name, tc := range map[string]struct {
+		pool    string
+		rule    Rule
+		filters []Filter
+		exempt  bool // from the first filter
+	}{
+		"another pool":                 {"web", api, []Filter{admin}, true},
+		"the same pool":                {"api", api, []Filter{admin}, false},
+		"the only pool":                {"", api, []Filter{admin}, false},
+		"a pool that the filter names": {"web", api, []Filter{forAPI}, false},
+		"no password of its own":       {"web", partner, []Filter{admin}, false},
+		"its own password":             {"web", withPassword, []Filter{admin}, true},
+		"its own password by a filter": {"web", partner, []Filter{admin, password("/partner", "partner")}, true},
+		"the whole site's password":    {"web", partner, []Filter{admin, password("/", "guests")}, false},
+		"an allow list":                {"web", withPassword, []Filter{{Rule: Rule{Name: "a", Prefixes: []string{"/admin"}}, Allow: office}}, false},
+		"a front controller": {
+			"web", Rule{Regex: `^/(.*)$`, Rewrite: "/index.php/$1"}, []Filter{{Rule: Rule{Name: "a", Regex: `\.php(/|$)`}, Deny: everybody}}, true,
+		},
+	} {
+		table, err := CompileFor([]Rule{tc.rule}, tc.pool)
+		filters, err2 := CompileFilters(tc.filters)
+		if err != nil || err2 != nil {
+			t.Fatal(name, err, err2)
+		}
+		if got := filters.AfterRewrite(table, 0)&1 == 0; got != tc.exempt {
+			t.Errorf("%s: exempt is %v, want %v", name, got, tc.exempt)
+		}
+	}
+}
+
+// Widening an expression must neither fail nor lose a path that it matches.
+func FuzzSpellings(f *testing.F) {
+	for _, expr := range []string{`^/a/$`, `(a|$)`, `^/(Ab|AB)[^a]$`, `[a-z]+/$|/$`, `(?i)^/K$`, `^/[\pL]$`, `(x/$)+`} {
+		f.Add(expr, "/a/")
+	}
+	f.Fuzz(func(t *testing.T, expr, path string) {
+		r := Rule{Regex: expr, Rewrite: "/$1"}
+		if len(r.Problems()) > 0 {
+			return
+		}
+		c := newRule(&r)
+		g := newGuard(c, 0)
+		c.sampleResults()
+		if s := newSample(path); c.matchesPath(s.path) && !g.coversSample(s) {
+			t.Errorf("%q no longer matches %q as %q", expr, path, g.place.regex)
+		}
+	})
+}
+
+func BenchmarkManyRefusalsByExpression(b *testing.B) {
+	var rules []Rule
+	for i := range 30 {
+		rules = append(rules, Rule{Name: fmt.Sprint(i), Regex: fmt.Sprintf(`/bad%d/.*\.php`, i), Status: 403})
+	}
+	table, err := CompileFor(rules, "web")
+	if err != nil {
+		b.Fatal(err)
+	}
+	for name, path := range map[string]string{"lower": "/static/assets/large/item-123456789.png", "mixed": "/static/Assets/Large/item-123456789.png"} {
+		r, s := requestFor(path), new(Scratch)
+		b.Run(name+"/match", func(b *testing.B) {
+			for b.Loop() {
+				table.Match(r, s)
+			}
+		})
+		b.Run(name+"/protect", func(b *testing.B) {
+			for b.Loop() {
+				i, _ := table.Match(r, s)
+				table.Protect(i, r, s)
+			}
+		})
 	}
 }
 

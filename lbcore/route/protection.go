@@ -17,11 +17,7 @@ func CompileFor(rules []Rule, pool string) (*Table, error) {
 // are written, and refuses none. Such rules can choose a pool, but cannot protect a path: a server takes other
 // spellings for the same one.
 func CompileFrontend(rules []Rule, pool string, raw bool) (*Table, error) {
-	t, err := newTable(rules, raw)
-	if err == nil {
-		t.fallback = &rule{Rule: &Rule{Pool: pool}}
-	}
-	return t, err
+	return newTable(rules, raw, &rule{Rule: &Rule{Pool: pool}})
 }
 
 // interchangeable reports whether a request may follow rule i although another reading of its path matches rule k.

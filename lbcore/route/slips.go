@@ -21,6 +21,7 @@ func (r *Rule) Slips(rawPaths bool) []Problem {
 	c.pathSlips("path", r.Paths, rawPaths)
 	c.pathSlips("path_prefix", r.Prefixes, rawPaths)
 	c.regexSlip("path_regex", 0, r.Regex, pathRegexSlip)
+	c.exceptionSlips()
 	c.regexSlip("host_regex", 0, r.HostRegex, hostRegexSlip)
 	for i, h := range r.Hosts {
 		if msg, remedy := HostSlip(h); msg != "" {
@@ -195,6 +196,32 @@ func (c *checker) pathSlips(key string, paths []string, raw bool) {
 	}
 }
 
+// exceptionSlips finds the exceptions that leave no path. Only "^/" may do so, for the target "*" of OPTIONS.
+func (c *checker) exceptionSlips() {
+	if i := slices.Index(c.r.NotPrefixes, "/"); i >= 0 {
+		c.add("not_path_prefix", i, `write not_path = ["/"] for the root alone, or not_path_regex = '^/' if all paths are meant`, `"/" excepts every path`)
+	}
+	if expr := c.r.NotRegex; expr != "" && expr != "^/" && matchesEveryPath(expr) {
+		c.add("not_path_regex", 0, `look for a stray |, or write '^/' if all paths are meant`, "%q excepts every path", expr)
+	}
+}
+
+// matchesEveryPath reports whether an expression matches the first slash of a path without looking at what follows.
+func matchesEveryPath(expr string) bool {
+	tree, err := syntax.Parse(expr, syntax.Perl)
+	if err != nil {
+		return false
+	}
+	walk(tree, func(node *syntax.Regexp) {
+		switch node.Op {
+		case syntax.OpEndText, syntax.OpEndLine, syntax.OpWordBoundary, syntax.OpNoWordBoundary:
+			node.Op = syntax.OpNoMatch
+		}
+	})
+	all, _ := regexp.MatchString(tree.String(), "/") // an error is one of the Problems
+	return all
+}
+
 // HostSlip says why a valid item of Rule.Hosts is a slip. msg is empty if it is none.
 func HostSlip(h string) (msg, remedy string) {
 	switch {
@@ -251,6 +278,10 @@ func (c *checker) regexSlip(key string, i int, expr string, special func(parts [
 		c.add(key, i, `leave it out; write \x20 for a space that is meant`, "%s contains white space that would have to match", what)
 		return
 	}
+	if key == "path_regex" && listByComma.MatchString(escapeOrClass.ReplaceAllString(expr, "x")) {
+		c.add(key, i, `separate alternatives with |, and write \, for a comma that is a part of the path`, "%s is one expression, not a list", what)
+		return
+	}
 	// One alternative that cannot match does no harm beside others, which lists from other proxies often have.
 	alternatives := []*syntax.Regexp{tree}
 	if tree.Op == syntax.OpAlternate {
@@ -274,6 +305,11 @@ func (c *checker) regexSlip(key string, i int, expr string, special func(parts [
 
 // strayBlank finds an unescaped space at an end of an expression, or beside a "|".
 var strayBlank = regexp.MustCompile(`^ |[^\\] $|[^\\] \||[^\\]\| `)
+
+var (
+	listByComma   = regexp.MustCompile(`, */`)
+	escapeOrClass = regexp.MustCompile(`\\.|\[(\\.|[^\]])*\]`)
+)
 
 func isOp(op syntax.Op) func(*syntax.Regexp) bool {
 	return func(re *syntax.Regexp) bool { return re.Op == op }

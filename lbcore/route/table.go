@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Table is a list of rules, ready for use. It is immutable and may be used by many goroutines.
+// Table is a list of rules, ready for use. Its results never change, and it may be used by many goroutines.
 type Table struct {
 	rules []rule
 	paths bool // some rule looks at paths, or has an expression that rewrites them
@@ -21,6 +21,7 @@ type Table struct {
 
 	guards     []guard // the rules that protect some paths, in order
 	gaps       []guard // the paths that rules leave to a later protection: see newGap
+	afterGaps  []guard // the rules for some paths that follow a gap; only if the frontend has no pool
 	guardIndex *index  // of guards; nil: there are few
 
 	fallback *rule // stands for no rule; nil: all readings of a path must match the same rule. See CompileFor
@@ -40,8 +41,8 @@ type rule struct {
 	headers       []header
 	queries       []*regexp.Regexp
 	sources       Networks
-	except        []rule   // the negated conditions
-	samples       []sample // of the paths that it fits; only if it rewrites them
+	except        []rule    // the negated conditions
+	verdicts      *verdicts // which protections see the paths that it rewrites; nil: it rewrites none
 	byHost        bool
 	byPath        bool
 	byCertificate bool
@@ -59,10 +60,10 @@ type header struct {
 }
 
 // Compile makes a Table. The error has all [Problem]s of all rules.
-func Compile(rules []Rule) (*Table, error) { return newTable(rules, false) }
+func Compile(rules []Rule) (*Table, error) { return newTable(rules, false, nil) }
 
-func newTable(rules []Rule, raw bool) (*Table, error) {
-	t := &Table{raw: raw}
+func newTable(rules []Rule, raw bool, fallback *rule) (*Table, error) {
+	t := &Table{raw: raw, fallback: fallback}
 	var errs []error
 	if len(rules) > MaxRules {
 		errs = append(errs, fmt.Errorf("%d rules: want at most %d", len(rules), MaxRules))
@@ -149,9 +150,6 @@ func newRuleFor(r *Rule, raw bool) rule {
 	c.refusal = r.refuses()
 	c.sources = NewNetworks(r.Sources)
 	c.byPath = len(c.paths)+len(c.prefixes)+len(c.begins) > 0 || c.regex != nil
-	if r.ReplacePrefix+r.Rewrite != "" {
-		c.samples = c.samplePaths()
-	}
 	for _, e := range r.exceptions() {
 		c.except = append(c.except, newRuleFor(&e, raw))
 	}

@@ -301,6 +301,19 @@ var cases = []struct {
 		map[string]string{"http://a.x/Admin": "a /Admin [10.0.0.0/8]", "http://a.x/v2/admin": "a /admin [10.0.0.0/8] X-Forwarded-Prefix:/v2"},
 		"",
 	},
+	{
+		"headers stay with their router",
+		[]string{`r.a.rule=Host('a.x')
+		r.v2.rule=Host('a.x') && PathPrefix('/v2')
+		r.v2.middlewares=strip
+		m.strip.stripprefix.prefixes=/v2
+		r.admin.rule=Host('a.x') && PathPrefix('/admin')
+		r.admin.middlewares=lan,role
+		m.lan.ipallowlist.sourceRange=10.0.0.0/8
+		m.role.headers.customrequestheaders.X-Role=admin`},
+		map[string]string{"http://a.x/Admin": "a /Admin [10.0.0.0/8]", "http://a.x/v2/admin": "a /admin [10.0.0.0/8] X-Forwarded-Prefix:/v2"},
+		"",
+	},
 	{"a broken rule takes no other app down", []string{"r.a.rule=Hots('a.x')\nr.a.priority=99", "r.b.rule=Host('b.x')"}, map[string]string{"http://b.x/": "b /"}, "Hots is unknown"},
 	{
 		"labels without effect",

@@ -41,7 +41,7 @@ func (v *verdict) intendedResult(q question, old, now answer) bool {
 	case q.kind == oddPath && q.Bind.Guarded && (!same || old.got != nil && old.got.target != now.got.target || old.header.Get("Location") != now.header.Get("Location")):
 		why = guardsPaths
 	case same:
-	case q.Bind.Covers && now.got == nil && now.status >= 400 && q.kind == otherCase:
+	case q.Bind.Covers && now.got == nil && now.status >= 300 && q.kind == otherCase:
 		why = coversCase
 	case q.kind == oddHost && sameResult(now, *q.usual):
 		why = ignoresHostSpelling

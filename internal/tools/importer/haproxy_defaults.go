@@ -41,7 +41,7 @@ func (b *builder) restoreFrontend(p *proxy, f *block, tables []*block) {
 		b.guarded[p] = true
 	}
 	p.coversPaths = slices.ContainsFunc(tables, func(x *block) bool {
-		protects := x.protects() || slices.ContainsFunc([]string{"auth", "allow", "deny_files", "source_rate"}, x.has)
+		protects := x.protects() || slices.ContainsFunc([]string{"auth", "allow", "deny_files", "source_rate", "max_body_bytes"}, x.has) || x.turnsAway()
 		byPath := x.has("path") || x.has("path_prefix") || x.has("path_regex")
 		return protects && byPath && (x.head == filterHead || !f.has("raw_paths"))
 	})
@@ -78,6 +78,14 @@ func (b *block) usesPath() bool {
 func (b *block) readsPath() bool {
 	return slices.ContainsFunc(b.lines, func(l line) bool {
 		return strings.HasPrefix(strings.TrimPrefix(l.key, "not_"), "path")
+	})
+}
+
+// turnsAway reports whether the block is a rule that redirects clients because of who they are. Package route takes that for
+// a protection.
+func (b *block) turnsAway() bool {
+	return b.has("redirect") && slices.ContainsFunc(b.lines, func(l line) bool {
+		return l.key == "not_header" || strings.HasPrefix(l.key, "not_client_") || strings.HasPrefix(strings.TrimPrefix(l.key, "not_"), "source")
 	})
 }
 

@@ -678,11 +678,14 @@ func keysOf(tests []textTest) (whole []string, expression string) {
 		if t.kind == textIs && !looksLikeSlip(t.text) {
 			whole = append(whole, t.text)
 		} else {
-			all = append(all, t.expression())
+			all = append(all, commaEscaper.Replace(t.expression()))
 		}
 	}
 	return whole, strings.Join(all, "|")
 }
+
+// commaEscaper escapes the commas of an expression that package config would take for a list. Other escapes stay.
+var commaEscaper = strings.NewReplacer(`\\`, `\\`, `\,`, `\,`, ",/", `\,/`, ", /", `\, /`)
 
 // looksLikeSlip reports whether package config would take a whole path for a slip, as it does with "/a,b". An expression
 // says the same, unless the path has an escape. An asterisk stays, so that the report names it.

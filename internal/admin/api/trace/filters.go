@@ -62,13 +62,21 @@ func (q *request) applyFilters(
 // guardWarnings names the rules that protect the request although it does not fit them as it was sent.
 func guardWarnings(table *route.Table, e route.Explanation) (all []string) {
 	const why = "since it protects this path in another spelling or after the rewrite"
-	fits := func(s route.Step) bool { return s.Fits && s.Rule == table.Rule(e.Winner).Name }
-	if e.Why == "" && e.Winner >= 0 && !slices.ContainsFunc(e.Steps, fits) {
+	switch i := slices.IndexFunc(e.Steps, func(s route.Step) bool { return s.Fits }); {
+	case e.Why != "" || i == e.Winner:
+	case e.Winner < 0:
+		all = append(all, fmt.Sprintf("rule %s does not take the request, since no rule takes this path in another spelling or after the rewrite", e.Steps[i].Rule))
+	case table.Rule(e.Winner).Redirect != "":
+		all = append(all, fmt.Sprintf("rule %s redirects the request, %s", table.Rule(e.Winner).Name, why))
+	default:
 		all = append(all, fmt.Sprintf("rule %s refuses the request, %s", table.Rule(e.Winner).Name, why))
 	}
 	for _, k := range e.Guards {
 		r := table.Rule(k)
 		effects := (&route.Filter{Rule: route.Rule{Auth: r.Auth, Rate: r.Rate}}).Effects()
+		if r.BodyLimit > 0 {
+			effects = append(effects, fmt.Sprintf("limits the body to %d bytes unless the frontend's limit is lower", r.BodyLimit))
+		}
 		for _, name := range r.Filters {
 			effects = append(effects, "applies filter "+name)
 		}

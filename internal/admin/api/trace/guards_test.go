@@ -18,19 +18,25 @@ func TestProtectionOfOtherSpellingsIsExplained(t *testing.T) {
 			{Name: "v2", Prefixes: []string{"/v2"}, ReplacePrefix: "/"},
 			{Name: "admin", Prefixes: []string{"/admin"}, Auth: "staff"},
 			{Name: "git", Prefixes: []string{"/.git"}, Status: 404},
+			{Name: "login", Prefixes: []string{"/staff"}, NotHeaders: [][2]string{{"Cookie", ""}}, Redirect: "/login"},
+			{Name: "upload", Prefixes: []string{"/upload"}, BodyLimit: 10},
+			{Name: "api", Prefixes: []string{"/api"}, ReplacePrefix: "/", Pool: "api"},
 		},
 		Filters: []route.Filter{{
 			Rule: route.Rule{Name: "office", Prefixes: []string{"/office"}}, Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
 		}},
 	}}
 	for path, want := range map[string]string{
-		"/Office":    "refused 403",
-		"/v2/office": "refused 403",
-		"/Admin":     "pool 0 /Admin [rule admin also demands a password of staff,",
-		"/v2/admin":  "pool 0 /admin [rule admin also demands a password of staff,",
-		"/v2/.GIT":   "answer 404  [rule git refuses the request,",
-		"/.git":      "answer 404  []",
-		"/v2/shop":   "pool 0 /shop []",
+		"/Office":     "refused 403",
+		"/v2/office":  "refused 403",
+		"/Admin":      "pool 0 /Admin [rule admin also demands a password of staff,",
+		"/v2/admin":   "pool 0 /admin [rule admin also demands a password of staff,",
+		"/v2/.GIT":    "answer 404  [rule git refuses the request,",
+		"/Staff":      "redirect 302  [rule login redirects the request,",
+		"/Upload":     "pool 0 /Upload [rule upload also limits the body to 10 bytes",
+		"/api/office": "pool 0 /office []",
+		"/.git":       "answer 404  []",
+		"/v2/shop":    "pool 0 /shop []",
 	} {
 		a, err := trace.Explain(routes, trace.Query{URL: "http://www" + path, From: "192.0.2.1"})
 		if err != nil {

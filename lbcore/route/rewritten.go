@@ -1,0 +1,245 @@
+package route
+
+import (
+	"cmp"
+	"math/bits"
+	"net/netip"
+	"regexp"
+	"regexp/syntax"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// This file decides which protections look at the path to which a rule rewrites a request. Only the configuration decides
+// that, so a client cannot choose a path or a header that exempts it.
+
+// A sample stands for many paths that a rule fits or makes.
+type sample struct{ path, folded []byte }
+
+func newSample(path string) sample { return sample{[]byte(path), foldCase(nil, []byte(path))} }
+
+// fillers stand for the text that a client can choose. What fits all of them is taken to fit any text.
+var fillers = []string{"a", "Z", "0", "\x00", "a/a"}
+
+// samplePaths returns samples for each item of the rule's conditions on the path.
+func (c *rule) samplePaths() (all []sample) {
+	addBelow := func(start string) {
+		for _, text := range fillers {
+			all = append(all, newSample(start+text))
+		}
+	}
+	for _, p := range c.paths {
+		all = append(all, newSample(string(p)))
+	}
+	for _, p := range c.prefixes {
+		addBelow(string(p) + "/")
+	}
+	for _, p := range c.begins {
+		addBelow(string(p))
+	}
+	if c.regex != nil || !c.byPath {
+		addBelow(cmp.Or(anchoredStart(c.Regex), "/"))
+	}
+	return all
+}
+
+// sampleResults returns samples of the paths that a rule makes by rewriting.
+func (c *rule) sampleResults() (all []sample) {
+	if c.rewrite == nil {
+		target := newRule(&Rule{Prefixes: []string{c.ReplacePrefix}})
+		return target.samplePaths()
+	}
+	groups := make([]*regexp.Regexp, c.rewrite.NumSubexp()+1)
+	tree, _ := syntax.Parse(c.rewrite.String(), syntax.Perl) // it has been compiled before
+	walk(tree, func(node *syntax.Regexp) {
+		if node.Op == syntax.OpCapture {
+			groups[node.Cap], _ = regexp.Compile("^(?:" + node.Sub[0].String() + ")$")
+		}
+	})
+	for _, filler := range fillers {
+		var texts []byte
+		var bounds []int
+		for _, group := range groups {
+			text := filler
+			if group != nil && !group.MatchString(text) {
+				if text = "/" + filler; !group.MatchString(text) {
+					text = fillers[0]
+				}
+			}
+			bounds, texts = append(bounds, len(texts), len(texts)+len(text)), append(texts, text...)
+		}
+		all = append(all, newSample(string(c.rewrite.Expand(nil, []byte(c.Rewrite), texts, bounds))))
+	}
+	return all
+}
+
+// A rewriter is a rule that rewrites paths, with samples of them before and after.
+type rewriter struct {
+	*rule
+	before, after []sample
+}
+
+func newRewriter(c *rule) rewriter { return rewriter{c, c.samplePaths(), c.sampleResults()} }
+
+func (g *guard) coversSample(s sample) bool { return g.coversPath(s.path, s.folded) }
+
+func (c *rule) exceptsPath(s sample) bool {
+	return slices.ContainsFunc(c.except, func(e rule) bool { return e.matchesPath(s.path) })
+}
+
+// fitsPath reports whether the conditions on the path, negated or not, let the sample fit.
+func (c *rule) fitsPath(s sample) bool {
+	return (!c.byPath || c.matchesPath(s.path)) && !c.exceptsPath(s)
+}
+
+// withoutPaths returns the rule without any condition on the path.
+func (c *rule) withoutPaths() *rule {
+	rest := *c
+	rest.byPath = false
+	rest.except = slices.DeleteFunc(slices.Clone(c.except), func(e rule) bool { return e.byPath })
+	return &rest
+}
+
+// isNamedBy reports whether a guard names all paths of the rule, as protected or as excepted. Then the file has said what
+// holds for the rule's requests, and their rewritten path does not count.
+func (w rewriter) isNamedBy(g *guard) bool {
+	return every(w.before, func(s sample) bool { return g.coversSample(s) || g.others.exceptsPath(s) })
+}
+
+// leadsInto reports whether the rule's fixed text puts all its requests under a guard, whatever the client asks for.
+func (w rewriter) leadsInto(g *guard) bool { return every(w.after, g.coversSample) }
+
+// siteWith returns a rule for the hosts of w, or for those of the guard if w has none.
+func (w rewriter) siteWith(g *guard) *rule {
+	c := w.rule
+	if !c.byHost {
+		c = &g.others
+	}
+	return &rule{Rule: &Rule{HostRegex: c.HostRegex}, byHost: c.byHost, hosts: c.hosts, hostRegex: c.hostRegex}
+}
+
+// meetsWhole reports whether the guard asks nothing about the client, so that it fits all requests of the rule to its site.
+func (w rewriter) meetsWhole(g *guard) bool { return g.others.withoutPaths().shadows(w.siteWith(g)) }
+
+// leadsToPoolOf reports whether the paths of a guard, asked for directly, may reach a pool of w. In another pool, they
+// name other pages. It is also true if they reach no pool at all, since the guard can then only be meant for w.
+func (t *Table) leadsToPoolOf(w rewriter, g *guard, paths []sample) bool {
+	site := w.siteWith(g)
+	within := func(s sample) bool {
+		return g.coversSample(s) || g.others.regex != nil && strings.HasPrefix(string(s.path), anchoredStart(g.others.Regex))
+	}
+	paths = slices.Clone(paths) // those that no rule has taken yet
+	for k := range t.rules {
+		c := &t.rules[k]
+		if !c.forwards() || !c.overlaps(site) {
+			continue
+		}
+		if t.sharePool(w.rule, c) {
+			if slices.ContainsFunc(paths, c.fitsPath) || c.byPath && !t.Rewrites(k) && slices.ContainsFunc(c.samplePaths(), within) {
+				return true
+			}
+		} else if c.withoutPaths().shadows(site) {
+			paths = slices.DeleteFunc(paths, c.fitsPath)
+		}
+	}
+	return len(paths) > 0 && (t.pool() == "" || t.sharePool(w.rule, t.fallback))
+}
+
+// seesRewritten reports whether rule k protects the paths to which w rewrites. g is the guard or gap that names them. k is
+// noRule for the requests that a frontend without a pool refuses.
+func (t *Table) seesRewritten(w rewriter, k int, g *guard) bool {
+	if w.isNamedBy(g) {
+		return false
+	}
+	if k != noRule && t.rules[k].forwards() {
+		// A request has one password, so a second one would lock out the users of the first.
+		c := &t.rules[k]
+		return t.sharePool(w.rule, c) && !(w.Auth != "" && c.Auth != "" && c.Auth != w.Auth && w.leadsInto(g))
+	}
+	if g.index != k {
+		return t.sharePool(w.rule, &t.rules[g.index])
+	}
+	admitsSome := func(c rule) bool {
+		return c.forwards() && every(w.after, c.fitsPath) && c.withoutPaths().overlaps(w.withoutPaths())
+	}
+	if w.leadsInto(g) && w.meetsWhole(g) && !slices.ContainsFunc(t.rules[:k], admitsSome) {
+		return false // nobody could use w
+	}
+	return t.leadsToPoolOf(w, g, t.rules[k].samplePaths())
+}
+
+// verdicts remembers the answers of [Table.seesRewritten] for one rule. They are found when a request first needs them,
+// since a table may have thousands of rules that rewrite and thousands that protect.
+type verdicts struct {
+	rewriter func() rewriter
+	mu       sync.RWMutex
+	known    map[[2]int]bool // by the index of the protecting rule and of the guard or gap
+}
+
+func newVerdicts(c *rule) *verdicts {
+	return &verdicts{rewriter: sync.OnceValue(func() rewriter { return newRewriter(c) }), known: map[[2]int]bool{}}
+}
+
+func (v *verdicts) sees(t *Table, k int, g *guard) bool {
+	key := [2]int{k, g.index}
+	v.mu.RLock()
+	sees, known := v.known[key]
+	v.mu.RUnlock()
+	if !known {
+		sees = t.seesRewritten(v.rewriter(), k, g)
+		v.mu.Lock()
+		v.known[key] = sees
+		v.mu.Unlock()
+	}
+	return sees
+}
+
+// refusesAll reports whether the filter refuses whoever fits its conditions on the request.
+func (f *Filter) refusesAll() bool {
+	everybody := func(p netip.Prefix) bool { return p.Bits() == 0 && p.Addr().Is4() }
+	return slices.ContainsFunc(f.Deny, everybody) && len(f.Users)+len(f.NotUsers) == 0
+}
+
+// AfterRewrite returns the filters that must see the path to which rule i of a table rewrites a request. It is empty for
+// most rules.
+func (t *Filters) AfterRewrite(rules *Table, i int) (set uint64) {
+	if i < 0 || !t.guarding || !rules.Rewrites(i) || !rules.rules[i].forwards() {
+		return 0
+	}
+	w := newRewriter(&rules.rules[i])
+	password := w.Auth
+	for k, g := range t.guards { // a filter for the rule's paths may ask for its password
+		if g != nil && every(w.before, t.rules[k].fitsPath) && !w.leadsInto(g) && w.meetsWhole(g) && t.given[k].AppliesTo(w.Rule, rules.pool()) {
+			password = cmp.Or(password, g.others.Auth)
+		}
+	}
+	for k, g := range t.guards {
+		if g == nil || w.isNamedBy(g) {
+			continue
+		}
+		f := &t.given[k]
+		locksOut := f.refusesAll() && w.meetsWhole(g) || password != "" && f.Auth != "" && f.Auth != password
+		if !(locksOut && w.leadsInto(g)) && (len(f.Pools) > 0 || rules.leadsToPoolOf(w, g, t.rules[k].samplePaths())) {
+			set |= 1 << k
+		}
+	}
+	return set
+}
+
+// MatchRewritten returns those of the filters from [Filters.AfterRewrite] that fit a reading of the rewritten path. ok is
+// false if the request must be refused, because that path has a dot segment.
+func (t *Filters) MatchRewritten(among uint64, r *Request, rewritten []byte, s *Scratch) (set uint64, ok bool) {
+	s.host = plainHost(s.host[:0], r.Host)
+	for path, folded := range s.readings(rewritten) {
+		if hasDotSegment(path) {
+			return 0, false
+		}
+		for rest := among; rest != 0; rest &= rest - 1 {
+			if k := bits.TrailingZeros64(rest); t.guards[k].fits(r, s.host, path, folded) {
+				set |= 1 << k
+			}
+		}
+	}
+	return set, true
+}

@@ -1,0 +1,231 @@
+package route
+
+import (
+	"bytes"
+	"regexp"
+	"regexp/syntax"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// This file widens conditions on the path to the other spellings that many apps take for the same page: those in other
+// letter case, and those with or without a final slash.
+
+// spellings fits the paths of a rule in all their spellings.
+type spellings struct {
+	place  rule   // its texts are in the form of foldCase, but its expression is for the path as it is
+	needle []byte // a text that each match of the expression contains after foldCase; it saves most runs
+	plain  bool   // a path in lower case and without a final slash fits only if it fits the rule itself
+}
+
+func newSpellings(c *rule) spellings {
+	s := spellings{place: rule{hosts: c.hosts, hostRegex: c.hostRegex}} // the hosts are for the index
+	text := strings.Join(slices.Concat(c.Paths, c.Prefixes, []string{c.Regex}), " ")
+	if c.Auth == "" && sparesLowerCase(text) {
+		s.setExpression(c.asExpression(), true)
+		return s
+	}
+	for _, p := range c.paths {
+		p = bytes.TrimSuffix(foldCase(nil, p), []byte("/"))
+		s.place.paths = append(s.place.paths, p, append(slices.Clone(p), '/'))
+	}
+	for _, p := range c.prefixes {
+		s.place.prefixes = append(s.place.prefixes, foldCase(nil, p))
+	}
+	for _, p := range c.begins {
+		s.place.begins = append(s.place.begins, foldCase(nil, p))
+	}
+	if c.regex != nil {
+		s.plain = len(c.paths)+len(c.prefixes) == 0
+		s.setExpression(c.regex.String(), false)
+	}
+	return s
+}
+
+// coversPath reports whether a literal path is one of the spellings. folded is that path after foldCase.
+func (s *spellings) coversPath(path, folded []byte) bool {
+	p := &s.place
+	if containsText(p.paths, folded) || p.prefix(folded) >= 0 || p.begin(folded) {
+		return true
+	}
+	if p.regex == nil || !bytes.Contains(folded, s.needle) {
+		return false
+	}
+	// Expressions know fewer pairs of letters than foldCase, but these differ in their length.
+	return p.regex.Match(path) || len(folded) != len(path) && p.regex.Match(folded)
+}
+
+// foldCase appends a path in lower case. Letters pass through upper case first, since Java and .NET take "ı" for "i".
+func foldCase(dst, path []byte) []byte {
+	for i := 0; i < len(path); {
+		c, n := path[i], 1
+		switch {
+		case 'A' <= c && c <= 'Z':
+			dst = append(dst, c+'a'-'A')
+		case c < utf8.RuneSelf:
+			dst = append(dst, c)
+		default:
+			var r rune
+			r, n = utf8.DecodeRune(path[i:])
+			dst = utf8.AppendRune(dst, unicode.ToLower(unicode.ToUpper(r)))
+		}
+		i += n
+	}
+	return dst
+}
+
+var escapeOrWord = regexp.MustCompile(`\\.|\pL+`)
+
+// sparesLowerCase reports whether a text has two spellings of a word, but not the one in lower case, as "^/(Admin|ADMIN)"
+// does. Its author tells the spellings apart, and means to leave that one alone.
+func sparesLowerCase(text string) bool {
+	words := escapeOrWord.FindAllString(text, -1)
+	first := map[string]string{}
+	for _, word := range words {
+		lower := strings.ToLower(word)
+		if other, seen := first[lower]; !seen {
+			first[lower] = word
+		} else if other != word && !slices.Contains(words, lower) {
+			return true
+		}
+	}
+	return false
+}
+
+// asExpression writes all conditions on the path that are not negated as one expression.
+func (c *rule) asExpression() string {
+	var all []string
+	add := func(texts [][]byte, end string) {
+		for _, text := range texts {
+			all = append(all, "^"+regexp.QuoteMeta(string([]rune(string(text))))+end)
+		}
+	}
+	add(c.paths, "$")
+	add(c.prefixes, "(?:[/;]|$)")
+	add(c.begins, "")
+	if c.regex != nil {
+		all = append(all, c.regex.String())
+	}
+	return strings.Join(all, "|")
+}
+
+// setExpression widens a valid expression. If keepCapitals is true, its capital letters match only themselves.
+func (s *spellings) setExpression(expr string, keepCapitals bool) {
+	tree, err := syntax.Parse(expr, syntax.Perl)
+	if err != nil {
+		panic(err) // it has been compiled before
+	}
+	for _, part := range partsOf(tree) {
+		if part.Op != syntax.OpLiteral {
+			continue
+		}
+		if text := bytes.TrimSuffix(foldCase(nil, []byte(string(part.Rune))), []byte("/")); len(text) > len(s.needle) {
+			s.needle = text
+		}
+	}
+	walk(tree, func(node *syntax.Regexp) {
+		switch node.Op {
+		case syntax.OpLiteral:
+			s.plain = s.plain && (node.Flags&syntax.FoldCase != 0 || !slices.ContainsFunc(node.Rune, unicode.IsUpper))
+		case syntax.OpConcat:
+			s.plain = !loosenFinalSlash(node) && s.plain
+		case syntax.OpAlternate: // as in (\.json|$)
+			for i, sub := range node.Sub {
+				if sub.Op == syntax.OpEndText {
+					node.Sub[i] = &syntax.Regexp{Op: syntax.OpConcat, Sub: []*syntax.Regexp{sub}}
+					loosenFinalSlash(node.Sub[i])
+				}
+			}
+		}
+	})
+	walk(tree, func(node *syntax.Regexp) { ignoreCase(node, keepCapitals) })
+	s.place.regex = regexp.MustCompile(tree.String())
+}
+
+// walk visits the nodes of an expression, each after its children.
+func walk(node *syntax.Regexp, visit func(*syntax.Regexp)) {
+	for _, sub := range node.Sub {
+		walk(sub, visit)
+	}
+	visit(node)
+}
+
+// partsOf returns what must match one after the other.
+func partsOf(node *syntax.Regexp) []*syntax.Regexp {
+	if node.Op == syntax.OpConcat {
+		return node.Sub
+	}
+	return []*syntax.Regexp{node}
+}
+
+// ignoreCase lets a text match in any case, and a class such as [a-z] match capitals too. Classes such as [A-Z] and
+// [^A-Z] stay as they are, because they are there to tell the cases apart.
+func ignoreCase(node *syntax.Regexp, keepCapitals bool) {
+	switch {
+	case node.Op == syntax.OpLiteral && !keepCapitals:
+		node.Flags |= syntax.FoldCase
+	case node.Op == syntax.OpLiteral:
+		var letters []*syntax.Regexp
+		for _, r := range node.Rune {
+			letter := &syntax.Regexp{Op: syntax.OpLiteral, Flags: node.Flags, Rune: []rune{r}}
+			if letters = append(letters, letter); !unicode.IsUpper(r) {
+				letter.Flags |= syntax.FoldCase
+			}
+		}
+		*node = syntax.Regexp{Op: syntax.OpConcat, Sub: letters}
+	case node.Op == syntax.OpCharClass && !isNegatedClass(node):
+		for pair := range slices.Chunk(slices.Clone(node.Rune), 2) {
+			for r := pair[0]; r <= min(pair[1], lastCasedLetter); r++ {
+				if upper := unicode.ToUpper(r); upper != r && unicode.ToLower(upper) == r {
+					node.Rune = append(node.Rune, upper, upper)
+				}
+			}
+		}
+	}
+}
+
+// lastCasedLetter ends the Latin, Greek, Cyrillic and Armenian letters, and bounds the work for a large class.
+const lastCasedLetter = 0x58f
+
+func isNegatedClass(node *syntax.Regexp) bool {
+	return node.Op == syntax.OpCharClass && slices.Contains(node.Rune, unicode.MaxRune)
+}
+
+// loosenFinalSlash lets a sequence that ends in "$" match with and without a final slash. It leaves alone those that ask
+// about that slash in any path, such as "/$" and "[^/]$". It reports whether a slash that was required has become optional.
+func loosenFinalSlash(sequence *syntax.Regexp) (dropped bool) {
+	n := len(sequence.Sub) - 1
+	if n < 0 || sequence.Sub[n].Op != syntax.OpEndText || n > 0 && isNegatedClass(sequence.Sub[n-1]) {
+		return false
+	}
+	if last := sequence.Sub[max(n-1, 0)]; last.Op == syntax.OpLiteral && last.Rune[len(last.Rune)-1] == '/' {
+		rest := &syntax.Regexp{Op: syntax.OpLiteral, Flags: last.Flags, Rune: last.Rune[:len(last.Rune)-1]}
+		switch {
+		case endsInName(rest):
+			sequence.Sub[n-1] = rest
+		case len(rest.Rune) == 0 && n > 1 && endsInName(sequence.Sub[n-2]):
+			sequence.Sub, n = slices.Delete(sequence.Sub, n-1, n), n-1
+		default:
+			return false
+		}
+		dropped = true
+	}
+	slash := &syntax.Regexp{Op: syntax.OpQuest, Sub: []*syntax.Regexp{{Op: syntax.OpLiteral, Rune: []rune{'/'}}}}
+	sequence.Sub = slices.Insert(sequence.Sub, n, slash)
+	return dropped
+}
+
+// endsInName reports whether each match of an expression ends in fixed text other than a slash.
+func endsInName(node *syntax.Regexp) bool {
+	switch node.Op {
+	case syntax.OpLiteral:
+		return len(node.Rune) > 0 && node.Rune[len(node.Rune)-1] != '/'
+	case syntax.OpCapture, syntax.OpConcat:
+		return endsInName(node.Sub[len(node.Sub)-1])
+	case syntax.OpAlternate:
+		return every(node.Sub, endsInName)
+	}
+	return false
+}
