@@ -43,7 +43,7 @@ func (w *world) check() {
 				w.arp = [2]netip.Addr{n.addr, n.addr}
 			}
 		}
-		w.run(calmTime)
+		w.settle()
 	}
 	owner := w.nodeAt(w.arp[0])
 	for _, n := range w.nodes {
