@@ -11,13 +11,10 @@ import (
 
 // Linux lists the newest IPv6 address first. That may be a VIP of another group, which moves away.
 func TestPeersReachANodeByNoVIPOfAnyGroup(t *testing.T) {
-	lo, err := net.InterfaceByName("lo")
-	if err != nil {
-		t.Fatal(err)
-	}
 	g := someGroup()
+	g.host.listMACs = func(string) ([]net.HardwareAddr, error) { return []net.HardwareAddr{{2, 0, 0, 0, 0, 1}}, nil }
 	g.iface.vips = addrs("2001:db8::80", "2001:db8::81")
-	g.iface.set(vip.Interface{Name: lo.Name, Own: []netip.Prefix{netip.MustParsePrefix("2001:db8::81/128"), netip.MustParsePrefix("2001:db8::1/64")}})
+	g.iface.set(vip.Interface{Name: "eth0", Own: []netip.Prefix{netip.MustParsePrefix("2001:db8::81/128"), netip.MustParsePrefix("2001:db8::1/64")}})
 	if got, want := newSelfTester(g, g.iface.vips[:1]).own(), addrs("2001:db8::1"); !slices.Equal(got, want) {
 		t.Errorf("it has itself tested at %v, want %v", got, want)
 	}
