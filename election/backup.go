@@ -205,6 +205,8 @@ func (m *Machine) claimed(ev Claimed) {
 		return
 	}
 	switch unheard := m.now.Sub(m.adverts.sentAt); {
+	case ev.Interrupted && m.starved():
+		m.startRequest(claiming)
 	case ev.Err != nil:
 		m.becomeFault(Reason{Why: WhyClaimFailed, Detail: ev.Err.Error()})
 	case unheard >= (missedAdverts-1)*m.cfg.AdvertInterval && !m.starved():

@@ -212,9 +212,10 @@ func (m *Machine) handleStations(ev Stations) {
 }
 
 // deafAt returns when a backup that is due to claim stops waiting for a neighbour's reply, and concludes that it cannot
-// receive (rule E5).
+// receive (rule E5). It concludes nothing during a series of pauses, because the reply may be waiting to be read.
 func (m *Machine) deafAt(w wait) time.Time {
-	return later(m.turnAt(w), w.ordinary.Add(skew(m.rankAt(w.until), w.interval))).Add(w.interval)
+	turn := later(m.turnAt(w), w.ordinary.Add(skew(m.rankAt(w.until), w.interval)))
+	return later(turn.Add(w.interval), m.starvation.endsAt(jitterLimit(m.cfg.AdvertInterval)))
 }
 
 // claimTimer tracks how long this node must listen before it may conclude that no peer is active. It covers events on

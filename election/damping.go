@@ -9,15 +9,22 @@ import (
 //
 // A stall is a silence that ends by itself within maxDampedWait. An unplanned claim during a stall was needless,
 // whether a backup has replaced the active, or an isolated active has resumed. One needless claim changes nothing.
-// After a second one within dampingTime, the node tolerates four times the longest stall of that period. It waits so
-// long before it replaces the active (rule E4) or complains about it (rule E6), and its caller waits so long before it
-// reports isolation (rule E12). Damping ends after dampingTime without a stall.
+// After a second one within dampingMemory, the node tolerates four times the longest stall of the last dampingTime. It
+// waits so long before it replaces the active (rule E4) or complains about it (rule E6), and its caller waits so long
+// before it reports isolation (rule E12).
+//
+// If the needless claims came in one burst, damping ends after dampingTime without a stall. If they were at least
+// burstGap apart, the trouble is of a kind that returns, such as a periodic job on the hypervisor. Damping then ends
+// only after dampingMemory without a stall. For that longer time, a stall counts only with the length that an earlier
+// burst has reached too. So a single long stall among short ones slows failover down for no more than dampingTime.
 //
 // The price is a slower failover if the active really dies meanwhile. Handovers, yields and a crash of only the
 // process (rule E7) are not delayed. Preemption waits until there has been no needless claim for dampingTime, because
 // the preferred node may be the one that stalls.
 const (
 	dampingTime   = time.Minute
+	dampingMemory = 6 * time.Minute // covers a job that runs every five minutes, and not always on time
+	burstGap      = dampingTime / 2 // stalls that are closer together belong to one burst
 	dampingClaims = 2
 	dampingFactor = 4 // stalls vary, and those of two cables add up
 )
@@ -31,8 +38,8 @@ func maxDampedWait(interval time.Duration) time.Duration {
 // it does not.
 type Damping struct {
 	Since   time.Time     // when the first needless claim was made
-	Moves   int           // how many unplanned moves of the VIP this node has seen from then on
-	Longest time.Duration // the longest stall in the last minute
+	Moves   int           // how many moves of the VIP this node has seen from then on, planned or not
+	Longest time.Duration // the longest stall that still counts
 	Wait    time.Duration // how long a silence is tolerated now
 }
 
@@ -52,15 +59,42 @@ type Rehearsal struct{ For time.Duration }
 
 func (Rehearsal) event() {}
 
+// Stalled reports that no host was heard on the VIP's segment for the given time, and that this has ended without an
+// [Isolated] event. An active whose adverts take another network has no other way to learn that stalls go on (rule E20).
+type Stalled struct{ For time.Duration }
+
+func (Stalled) event() {}
+
 // stall is a silence that has ended.
 type stall struct{ from, to time.Time }
 
 func (s stall) length() time.Duration { return s.to.Sub(s.from) }
 
+// stallLog holds the stalls of the last dampingMemory that no later one exceeds. They are in the order of time, and so
+// each is shorter than the one before.
+type stallLog []stall
+
+// add records a stall that has just ended.
+func (l *stallLog) add(now time.Time, length time.Duration) {
+	*l = slices.DeleteFunc(*l, func(s stall) bool { return s.length() <= length || now.Sub(s.to) >= dampingMemory })
+	*l = append(*l, stall{now.Add(-length), now})
+}
+
+// longest returns the longest stall that has ended within the given time before now, or a stall of length 0.
+func (l stallLog) longest(now time.Time, within time.Duration) stall {
+	for _, s := range l {
+		if now.Sub(s.to) < within {
+			return s
+		}
+	}
+	return stall{}
+}
+
 // damper matches claims with stalls. It may learn of the two in either order.
 type damper struct {
 	interval time.Duration // this node's advert interval
-	stalls   []stall       // the recent stalls that no later one exceeds; the first is thus the longest
+	stalls   stallLog
+	repeats  stallLog // the stalls that follow an earlier burst, each cut to the length of that burst's longest
 
 	owner   string    // the node that has made the newest claim
 	epoch   uint64    // the epoch of that claim
@@ -68,13 +102,15 @@ type damper struct {
 	moved   bool      // that claim has moved the VIP
 	ousted  bool      // this node was still active when it heard of that claim
 
+	shortSilence stall // the last silence that was too short to count by itself; see noteSilence
 	rehearsalEnd time.Time
 
 	needless   int // the number of needless claims in the current series
 	moves      int
 	firstAt    time.Time // when the series began
 	needlessAt time.Time // when its last needless claim was recognised
-	endsAt     time.Time // when it ends, unless the trouble continues
+	troubleAt  time.Time // when it was last prolonged, by a needless claim or by a stall during damping
+	returns    bool      // its needless claims belong to more than one burst
 }
 
 // stalled records a silence that has just ended. One that damping could not have covered is an outage, and no stall.
@@ -82,12 +118,12 @@ func (d *damper) stalled(now time.Time, length time.Duration) {
 	if length > maxDampedWait(d.interval) {
 		return
 	}
-	d.stalls = slices.DeleteFunc(d.stalls, func(s stall) bool {
-		return s.length() <= length || now.Sub(s.to) >= dampingTime
-	})
-	d.stalls = append(d.stalls, stall{now.Add(-length), now})
+	if earlier := d.stalls.longest(now, dampingMemory); now.Sub(earlier.to) >= burstGap {
+		d.repeats.add(now, min(length, earlier.length()))
+	}
+	d.stalls.add(now, length)
 	if d.damps(now) {
-		d.endsAt = now.Add(dampingTime)
+		d.troubleAt = now
 	}
 	d.explainClaim(now)
 }
@@ -107,12 +143,16 @@ func (d *damper) sawActive(now time.Time, c seenClaim) {
 	}
 	former := d.owner
 	d.owner, d.epoch = c.node, c.epoch
+	moved := c.node != former
+	if moved {
+		d.moves++
+	}
 	if c.planned || former == "" || now.Before(d.rehearsalEnd) {
 		return
 	}
-	d.claimAt, d.moved, d.ousted = now, c.node != former, c.ousts
-	if d.moved {
-		d.moves++
+	d.claimAt, d.moved, d.ousted = now, moved, c.ousts
+	if c.ousts && now.Sub(d.shortSilence.to) < baseDeadInterval(d.interval) {
+		d.stalled(now, d.shortSilence.length())
 	}
 	d.explainClaim(now)
 }
@@ -130,28 +170,37 @@ func (d *damper) explainClaim(now time.Time) {
 	if !slices.ContainsFunc(d.stalls, explains) {
 		return
 	}
-	if !now.Before(d.endsAt) {
-		d.needless, d.moves, d.firstAt = 0, 0, d.claimAt
+	switch {
+	case now.Sub(d.troubleAt) >= dampingMemory: // a new series begins
+		d.needless, d.moves, d.firstAt, d.returns = 0, 0, d.claimAt, false
 		if d.moved {
 			d.moves = 1
 		}
+	case now.Sub(d.needlessAt) >= burstGap:
+		d.returns = true
 	}
 	d.needless++
 	d.claimAt = time.Time{}
 	d.needlessAt = now
-	d.endsAt = now.Add(dampingTime)
+	d.troubleAt = now
 }
 
 func (d *damper) damps(now time.Time) bool {
-	return d.needless >= dampingClaims && now.Before(d.endsAt)
+	lasts := dampingTime
+	if d.returns {
+		lasts = dampingMemory
+	}
+	return d.needless >= dampingClaims && now.Sub(d.troubleAt) < lasts
 }
 
 func (d *damper) damping(now time.Time) Damping {
-	i := slices.IndexFunc(d.stalls, func(s stall) bool { return now.Sub(s.to) < dampingTime })
-	if i < 0 || !d.damps(now) {
+	longest := d.stalls.longest(now, dampingTime).length()
+	if d.returns {
+		longest = max(longest, d.repeats.longest(now, dampingMemory).length())
+	}
+	if longest == 0 || !d.damps(now) {
 		return Damping{}
 	}
-	longest := d.stalls[i].length()
 	wait := min(dampingFactor*longest, maxDampedWait(d.interval))
 	return Damping{Since: d.firstAt, Moves: d.moves, Longest: longest, Wait: wait}
 }
@@ -161,9 +210,15 @@ func (d *damper) delaysPreemption(now time.Time) bool {
 }
 
 // noteSilence records a stall if p, which is being heard again, was silent for longer than one lost advert explains.
+//
+// A backup advertises less often than the active, so a stall that is long enough to replace the active may cost only
+// one of the backup's adverts. Such a short silence counts as a stall if this node then learns that it was replaced.
 func (m *Machine) noteSilence(p *peer) {
-	if silence := m.now.Sub(p.detector.heardAt); silence >= 2*(p.Interval+m.cfg.AdvertInterval) {
+	switch silence, late := m.now.Sub(p.detector.heardAt), p.Interval+m.cfg.AdvertInterval; {
+	case silence >= 2*late:
 		m.damper.stalled(m.now, silence)
+	case silence > late:
+		m.damper.shortSilence = stall{p.detector.heardAt, m.now}
 	}
 }
 

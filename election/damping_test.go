@@ -1,6 +1,7 @@
 package election
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -42,7 +43,13 @@ func TestE20OnlyRepeatedNeedlessClaimsSlowFailoverDown(t *testing.T) {
 		{"a move without a stall", func(h *history) { h.move(false) }, 0, 0},
 		{"a handover in a stall", func(h *history) { h.move(true); h.stall(short) }, 0, 0},
 		{"a move in an outage", func(h *history) { h.moveInStall(2 * long) }, 0, 0},
-		{"the same a minute later", func(h *history) { h.wait(time.Minute); h.moveInStall(short) }, 0, 0},
+		{"the same five minutes later", func(h *history) { h.wait(5 * time.Minute); h.moveInStall(short) }, 4 * short, 2},
+		{"the same six minutes later", func(h *history) { h.wait(6 * time.Minute); h.moveInStall(short) }, 0, 0},
+		{"a handover back, and the same", func(h *history) { h.move(true); h.moveInStall(short) }, 4 * short, 3},
+		{"an ousting after a short silence", func(h *history) {
+			h.shortSilence = stall{h.now.Add(-short / 2), h.now}
+			h.claim(seenClaim{ousts: true})
+		}, 4 * short, 2},
 		{"a move just after that stall", func(h *history) { h.wait(-long); h.move(false) }, 0, 0},
 		{"an ousting just after that stall", func(h *history) { h.wait(-long); h.claim(seenClaim{ousts: true}) }, 4 * short, 2},
 		{"an ousting without a stall", func(h *history) { h.claim(seenClaim{ousts: true}) }, 0, 0},
@@ -64,6 +71,55 @@ func TestE20OnlyRepeatedNeedlessClaimsSlowFailoverDown(t *testing.T) {
 		tc.play(h)
 		if got := h.damping(h.now); got.Wait != tc.wait || got.Moves != tc.moves {
 			t.Errorf("then %s: got %+v, want a wait of %v and %d moves", tc.then, got, tc.wait, tc.moves)
+		}
+	}
+}
+
+// recurring returns a history of stalls, each of which has moved the VIP unless damping covered it.
+func recurring(periods, lengths []time.Duration) (h *history, moves int) {
+	h = &history{damper{interval: DefaultAdvertInterval}, epochStart}
+	h.move(false)
+	for i := range 12 {
+		length := lengths[i%len(lengths)]
+		if h.wait(periods[i%len(periods)] - length); h.damping(h.now).Wait <= length {
+			h.move(false)
+			moves++
+		}
+		h.stall(length)
+	}
+	return h, moves
+}
+
+func TestE20StallsThatRecurMoveTheVIPTwice(t *testing.T) {
+	const ms, s = time.Millisecond, time.Second
+	periods := [][]time.Duration{{59 * s, 61 * s}, {61 * s, 59 * s}, {65 * s, 320 * s, 140 * s}, {320 * s, 65 * s}}
+	for period := 5 * s; period <= 330*s; period += 5 * s {
+		periods = append(periods, []time.Duration{period})
+	}
+	for _, period := range periods {
+		for _, lengths := range [][]time.Duration{{100 * ms}, {150 * ms, 400 * ms, 250 * ms}, {700 * ms}, {2500 * ms}} {
+			h, moves := recurring(period, lengths)
+			if wait := h.damping(h.now).Wait; moves != 2 || wait > 4*slices.Max(lengths) {
+				t.Errorf("stalls of %v every %v: got %d moves and a wait of %v", lengths, period, moves, wait)
+			}
+			if h.wait(6 * time.Minute); h.damping(h.now) != (Damping{}) {
+				t.Errorf("stalls of %v every %v: got %+v six minutes after the last", lengths, period, h.damping(h.now))
+			}
+		}
+	}
+}
+
+func TestE20ALongStallAmongShortOnesCountsForAMinute(t *testing.T) {
+	const short, long = 150 * time.Millisecond, 2500 * time.Millisecond
+	for _, after := range []time.Duration{time.Second, 40 * time.Second, 3 * time.Minute} {
+		h, _ := recurring([]time.Duration{4 * time.Minute}, []time.Duration{short})
+		h.wait(after)
+		h.moveInStall(long)
+		h.stalled(h.now, long) // a stall is often noticed in several ways
+		during := h.damping(h.now).Wait
+		h.wait(time.Minute)
+		if later := h.damping(h.now).Wait; during != 3*time.Second || later != 4*short {
+			t.Errorf("%v after a short stall: got a wait of %v, and of %v a minute later", after, during, later)
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 // The other events are optional, and belong to these features:
 //
 //   - Health of this node: [Serving], [Fitness], [ProvisionalFitness], [FitnessUnknown].
-//   - Safer and faster failure detection: [Answered], [HostAnswered], [Gone], [Paused], [Rehearsal].
+//   - Safer and faster failure detection: [Answered], [HostAnswered], [Gone], [Paused], [Stalled], [Rehearsal].
 //   - Faults on the VIP's segment: [Received], [Stations], [Isolated], [Address], [Hearing], [Complained].
 //   - Other owners of the VIP: [Conflict], [Barred], [Adopted].
 //   - Handovers: [Handover], [Said], [Linked], [Lossless], [Prepared], [Unsuited], [HandoverFailed].
@@ -95,6 +95,10 @@ type Probed struct {
 type Claimed struct {
 	Token uint64
 	Err   error
+
+	// Interrupted says that the claim has failed only because the process stood still during it. A node that is starved
+	// of CPU then tries again immediately (rule E14).
+	Interrupted bool
 }
 
 // Released is the result of a [Release]. If Err is set, the VIP may still be on this host.

@@ -13,16 +13,34 @@ import "time"
 // The exception is a node that is starved of CPU: it is paused again and again, and hears neither a holder nor a
 // candidate (see starved). Such a node no longer withdraws its claim or starts a pause check after each pause. It might
 // never run long enough to finish either, which would leave the VIP without an owner.
+//
+// A starved backup may not even run long enough to ask a neighbour and read the reply. So it also keeps its test of
+// reception across pauses, but only if it has seen that frames wait for it during a pause. If they are lost instead, a
+// healthy active may seem silent merely because its answers take a little longer than the neighbour's.
 
 // starvation adds up an unbroken series of short pauses. The series ends with a long pause, with a long time awake, or
 // when this node hears a holder or a candidate.
 type starvation struct {
 	total  time.Duration
 	lastAt time.Time // when the last pause of the series ended
+
+	framesWaitedAt time.Time // when the holder's adverts were last found waiting after a pause
 }
 
+// heardHolder ends the series. The holder's sequence number has advanced by the given step since its last advert. If a
+// pause had cost the adverts that were sent during it, the step would be at least three.
+func (s *starvation) heardHolder(now time.Time, step uint64) {
+	if s.total > 0 && step < missedAdverts-1 {
+		s.framesWaitedAt = now
+	}
+	s.total = 0
+}
+
+// framesWait reports whether this node has recently seen that a pause delays its frames, and does not lose them.
+func (s *starvation) framesWait(now time.Time) bool { return now.Sub(s.framesWaitedAt) < time.Minute }
+
 // add records a pause of length d that has just ended. The series ends if this pause, or the time awake before it,
-// reaches the limit.
+// reaches the limit. Time that has already been recorded does not count again.
 func (s *starvation) add(now time.Time, d, limit time.Duration) {
 	awake := now.Sub(s.lastAt) - d
 	switch {
@@ -31,24 +49,35 @@ func (s *starvation) add(now time.Time, d, limit time.Duration) {
 	case awake >= limit:
 		s.total = d
 	default:
-		s.total += d
+		s.total += min(d, now.Sub(s.lastAt))
 	}
 	s.lastAt = now
+}
+
+// endsAt returns when the series ends unless another pause follows, or zero if there is no series.
+func (s *starvation) endsAt(limit time.Duration) time.Time {
+	if s.total == 0 {
+		return time.Time{}
+	}
+	return s.lastAt.Add(limit)
 }
 
 // starved reports whether this node is in a series of pauses that add up to more than twice the jitter limit.
 func (m *Machine) starved() bool {
 	limit := jitterLimit(m.cfg.AdvertInterval)
-	return m.starvation.total > 2*limit && m.now.Sub(m.starvation.lastAt) < limit
+	return m.starvation.total > 2*limit && m.now.Before(m.starvation.endsAt(limit))
 }
 
 // paused handles a report that this process was frozen for the duration d. What it knows of the peers may now be stale.
 func (m *Machine) paused(d time.Duration) {
 	m.damper.stalled(m.now, d)
 	m.overslept = false // the pause explains the late wake-up, so do not handle that twice
+	m.starvation.add(m.now, d, jitterLimit(m.cfg.AdvertInterval))
+	if m.starved() && m.standsBy() && m.starvation.framesWait(m.now) {
+		return
+	}
 	m.segment.firstSolicit = time.Time{}
 	m.segment.receivedAt = time.Time{}
-	m.starvation.add(m.now, d, jitterLimit(m.cfg.AdvertInterval))
 	switch {
 	case m.starved() && m.state == Active:
 		// ARP requests that came during the pause stay unanswered. So announce the VIP, as the end of a pause check does,

@@ -166,6 +166,8 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 		m.handleGone(ev)
 	case Paused:
 		m.paused(ev.For)
+	case Stalled:
+		m.damper.stalled(m.now, ev.For)
 	case Rehearsal:
 		m.damper.rehearsalEnd = m.now.Add(ev.For)
 	case Handover:
@@ -248,6 +250,10 @@ func (m *Machine) begin(now time.Time) {
 	m.overslept = m.overslept || late > oversleepThreshold(m.cfg.AdvertInterval)
 	if late <= max(maxOwnLateness, m.cfg.AdvertInterval) {
 		m.late.add(m.now, late)
+	}
+	// A pause that begins while the caller is at work, and not waiting, may never be reported with Paused.
+	if late > PauseAfter(m.cfg.AdvertInterval) {
+		m.starvation.add(m.now, late, jitterLimit(m.cfg.AdvertInterval))
 	}
 }
 
@@ -348,8 +354,11 @@ func (m *Machine) handleAdvert(h Heard, via Path) *peer {
 	}
 	was := *p
 	m.record(p, h, via)
-	if p.holds() || p.candidate() {
-		m.starvation = starvation{}
+	switch {
+	case p.holds():
+		m.starvation.heardHolder(m.now, h.Seq-was.Seq)
+	case p.candidate():
+		m.starvation.total = 0
 	}
 	m.epoch = max(m.epoch, min(h.Group.Epoch, maxEpoch))
 	if p.active() {

@@ -40,7 +40,7 @@ func describeDamping(c status.Cluster, group string) string {
 	}
 	const step = 10 * time.Millisecond
 	return fmt.Sprintf("The network or a balancer keeps stalling, for up to %v at a time: %s %s in the last %v. "+
-		"Failover is slower, and waits up to %v, until a minute has passed without a stall.",
+		"Failover is slower, and waits up to %v, until the stalls stop. It is fast again after one to six minutes without one.",
 		worst.Longest.Round(step), vips, hasMoved(worst.Moves), worst.For.Round(time.Second), worst.Wait.Round(step))
 }
 

@@ -103,8 +103,8 @@ func (g *Group) Routed() bool {
 // Damping says that a balancer has slowed its failover down, since stalls have caused needless claims of the VIPs.
 type Damping struct {
 	For     time.Duration `json:"for"`     // since the first of these claims
-	Moves   int           `json:"moves"`   // how many unplanned moves the balancer has seen in that time
-	Longest time.Duration `json:"longest"` // the longest stall in the last minute
+	Moves   int           `json:"moves"`   // how many moves of the VIPs the balancer has seen in that time
+	Longest time.Duration `json:"longest"` // the longest stall that still counts
 	Wait    time.Duration `json:"wait"`    // how long it now waits for a silent active
 }
 

@@ -434,7 +434,8 @@ func (g *group) actionFunc(a election.Action) func(context.Context) event {
 			if keeps := g.claimer.Summary().Held; keeps && mayIsolate && (reportedDown || g.lacksCarrier(ctx)) {
 				return claimSkipped{g}
 			}
-			return actionDone{g, election.Claimed{Token: a.Token, Err: g.claimer.Claim(ctx)}}
+			err := g.claimer.Claim(ctx)
+			return actionDone{g, election.Claimed{Token: a.Token, Err: err, Interrupted: errors.Is(err, vip.ErrGateShut)}}
 		case election.Release:
 			return actionDone{g, election.Released{Token: a.Token, Err: g.claimer.Release(ctx)}}
 		case election.Announce:

@@ -186,6 +186,7 @@ func (l *loop) afterPause() {
 		return
 	}
 	l.log.Debug("this process was paused", "for", late)
+	l.supervisor.Proxies.KeeperPaused(late)
 	for _, g := range l.groups {
 		g.segment.silence.addPause(late)
 		if late >= g.forwarding.cfg.PauseTime { // a peer has given up this node's connections

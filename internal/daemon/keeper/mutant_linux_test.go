@@ -79,6 +79,7 @@ var mutants = []struct{ rule, file, old, new, outage string }{
 	{"stalls: isolation is not damped", "segment", "s.dampedWait()-p.quiet", "0", ""},
 	{"stalls: a claim without a carrier removes a kept VIP", "group", "return claimSkipped{g}", "", ""},
 	{"stalls: a skipped claim isolates on a silent segment", "group", "mayIsolate := g.segment.everAnswered", "mayIsolate := true", ""},
+	{"stalls: the active does not notice that they go on", "segment", "g.step(election.Stalled{For: newest.Sub(before.asked)})", "", ""},
 	{"stalls: a lost carrier is damped", "segment", "if !s.g.downAt.IsZero() {", "if false {", ""},
 	{"stalls: a peer is not told of a rehearsal", "readiness", "Rehearses: rehearses,", "", ""},
 	{"stalls: the election knows no pause_time", "groupconfig", "(c.Cluster), PauseTime: c.Proxy.PauseTime,", "(c.Cluster),", ""},

@@ -345,6 +345,7 @@ func (s *segment) detectIsolation(p pace, now time.Time) {
 			s.silence = before
 		}
 	case verdict == heardAgain:
+		g.step(election.Stalled{For: newest.Sub(before.asked)})
 		s.reconnected()
 	case verdict == cutOff && s.everAnswered:
 		// The silence began with the last ARP or NDP frame or with the last advert, whichever came later. Adverts count

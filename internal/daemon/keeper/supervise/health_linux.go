@@ -25,6 +25,7 @@ type progress struct {
 	last    []uint64 // each loop's word when it last changed
 	movedAt []time.Time
 	readAt  time.Time
+	paused  time.Duration // how long the keeper is known to have stood still since readAt
 }
 
 func newProgress(loops int) (*progress, error) {
@@ -139,14 +140,24 @@ func (r *stallBackoff) observe(now time.Time, still bool) {
 // the rest it has stood still itself, and probably the proxy with it.
 const maxUnwatched = 100 * time.Millisecond
 
-// skipUnwatched takes that rest out of the time for which the loops have stood still.
+// skipUnwatched takes that rest, or the keeper's known pauses if they are longer, out of the time for which the loops
+// have stood still.
 func (p *progress) skipUnwatched(now time.Time) {
-	if unwatched := now.Sub(p.readAt) - maxUnwatched; unwatched > 0 {
+	if unwatched := max(now.Sub(p.readAt)-maxUnwatched, min(p.paused, now.Sub(p.readAt))); unwatched > 0 {
 		for i := range p.movedAt {
 			p.movedAt[i] = p.movedAt[i].Add(unwatched)
 		}
 	}
-	p.readAt = now
+	p.readAt, p.paused = now, 0
+}
+
+// KeeperPaused reports that the keeper has just stood still for the given time. The proxy has probably done so too, so
+// none of that time counts against it. Otherwise a host that is paused again and again would seem to have a proxy that
+// hangs, and would not take the VIP over.
+func (d *Proxies) KeeperPaused(pause time.Duration) {
+	if d.current != nil && d.current.progress != nil {
+		d.current.progress.paused += pause
+	}
 }
 
 // stuck returns the loop that has stood still for longer than timeout, and for how long.

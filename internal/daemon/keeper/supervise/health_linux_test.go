@@ -223,6 +223,20 @@ func TestE3APauseOfTheMachineIsNotTheProxysFault(t *testing.T) {
 	}
 }
 
+// The keeper wakes after each pause, having planned to sleep for 10 ms of it.
+func TestE3ShortPausesOfTheMachineAreNotTheProxysFault(t *testing.T) {
+	const period, pause = 100 * time.Millisecond, 90 * time.Millisecond
+	d, began, _ := servingProxy(t)
+	var still time.Duration
+	for reason := ""; reason == "" && still < time.Minute; reason = d.CheckHealth(began.Add(still)) {
+		still += period
+		d.KeeperPaused(pause)
+	}
+	if want := 10*d.timeout + period; still != want {
+		t.Errorf("a proxy that hangs was noticed after %v, want %v", still, want)
+	}
+}
+
 func TestAShortageOfMemoryIsNotBlamedOnTheProcessor(t *testing.T) {
 	for _, memoryLow := range []bool{false, true} {
 		s := cpuShortage{memoryLow: memoryLow, log: slog.New(slog.DiscardHandler), threads: func(int) (map[string]schedStat, error) {
