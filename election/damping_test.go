@@ -57,6 +57,12 @@ func TestE20OnlyRepeatedNeedlessClaimsSlowFailoverDown(t *testing.T) {
 		{"a move that is heard after its stall", func(h *history) { h.stall(short); h.move(false) }, 4 * short, 2},
 		{"a move in a long stall", func(h *history) { h.moveInStall(long) }, 3 * time.Second, 2},
 		{"a second one, and calm", func(h *history) { h.moveInStall(long); h.wait(time.Minute) }, 0, 0},
+		{"a second one, another stall, and calm", func(h *history) {
+			h.moveInStall(long)
+			h.wait(40 * time.Second)
+			h.stall(long)
+			h.wait(time.Minute)
+		}, 0, 0},
 		{"a second one, and shorter stalls", func(h *history) {
 			h.moveInStall(long)
 			for range 10 {
