@@ -1,12 +1,9 @@
 package lbcore
 
 import (
-	"cmp"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"net/netip"
-	"slices"
 	"sort"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
@@ -202,6 +199,9 @@ func (v *poolView) pick(w pickRequest) pickResult {
 	}
 	if ok, held := b.reserve(); ok {
 		return pickResult{b: b, reserved: held}
+	}
+	if v.cfg.Hash.Strict {
+		return pickResult{full: true}
 	}
 	return v.pickWithRoom(w)
 }
@@ -458,6 +458,9 @@ type HashConfig struct {
 	BalanceFactor int
 	// RandomFallback gives a request without the field of HashHeader a random key, in place of its source.
 	RandomFallback bool
+	// Strict keeps a key with its backend for as long as that is up. A request that the backend refuses, or for which it has
+	// no room, waits or fails. That suits protocols such as FTP, whose connections to several ports must meet at one host.
+	Strict bool
 }
 
 func (c *PoolConfig) checkHash(bad func(string, ...any)) {
@@ -483,10 +486,15 @@ func (c *PoolConfig) checkHash(bad func(string, ...any)) {
 	if h.BalanceFactor != 0 && (h.BalanceFactor < 101 || h.BalanceFactor > 65535) {
 		bad("balance factor of %d percent: want 101 to 65535, or 0 for no bound", h.BalanceFactor)
 	}
+	if h.Strict && h.BalanceFactor != 0 {
+		bad("a strict hash cannot have a balance factor, which gives keys to other backends")
+	}
 }
 
 // hashesClients reports whether the policy keeps each client with one backend, as a sticky cookie does.
-func (c *PoolConfig) hashesClients() bool { return c.Policy == "hash" && c.Hash.On != HashPath }
+func (c *PoolConfig) hashesClients() bool {
+	return c.Policy == "hash" && (c.Hash.On != HashPath || c.Hash.Strict)
+}
 
 func checkFieldName(name string) error {
 	for i := range len(name) {
@@ -521,8 +529,14 @@ func (v *poolView) fallbackKey(r *http1.Request, fwd *forwardedHeaders, peer *[1
 	if on := &v.cfg.Hash; on.On == HashHeader && on.RandomFallback {
 		return rand.Uint64()
 	}
-	source := fwd.source(netip.AddrFrom16(*peer).Unmap(), r).As16()
-	return hashBytes(source[:])
+	return SourceKey(fwd.source(netip.AddrFrom16(*peer).Unmap(), r))
+}
+
+// SourceKey returns the key by which the policy "hash" places a client's address. With it, [Pool.Acquire] chooses the
+// host that the client's connections to a frontend get.
+func SourceKey(client netip.Addr) uint64 {
+	addr := client.As16()
+	return hashBytes(addr[:])
 }
 
 // hashBytes is FNV-1a with the finish of MurmurHash3, so that all bits are good. It has no secret, since both
@@ -541,63 +555,9 @@ func mix(h uint64) uint64 {
 	return h ^ h>>33
 }
 
-// maglevSize is the number of places in a table (a prime). Each share is exact to one place, so to a hundredth for up
-// to about 600 backends.
-const maglevSize = 65537
-
-// maglev is a table that gives each key a backend (Eisenbud et al., "Maglev", NSDI 2016, 3.4), in proportion to
-// the weights. When other backends come or go, nearly every key keeps its backend. The table is immutable, and
-// the same on all balancers that see the same backends. The checkers make it, so it costs a loop nothing.
-type maglev struct {
-	list    []*Backend // its backends
-	entries []int32    // indexes in list
-	weight  int        // the sum of all weights
-}
-
-func newMaglev(list []*Backend) *maglev {
-	t := &maglev{list: list, entries: make([]int32, maglevSize)}
-	if len(list) == 0 {
-		return t
-	}
-	for i := range t.entries {
-		t.entries[i] = -1
-	}
-	type claimant struct {
-		i            int
-		at, skip     uint64
-		weight, owed int
-	}
-	claimants := make([]claimant, len(list))
-	maximum := 0
-	for i, b := range list {
-		h := hashBytes(b.id)
-		w := int(b.weight.Load()) // less than given during a slow start
-		claimants[i] = claimant{i: i, at: h % maglevSize, skip: mix(h+1)%(maglevSize-1) + 1, weight: w}
-		t.weight += w
-		maximum = max(maximum, w)
-	}
-	slices.SortFunc(claimants, func(a, b claimant) int { return cmp.Compare(list[a.i].id, list[b.i].id) })
-	for left := maglevSize; ; {
-		for i := range claimants {
-			c := &claimants[i]
-			if c.owed += c.weight; c.owed < maximum { // lighter backends claim places less often
-				continue
-			}
-			c.owed -= maximum
-			for t.entries[c.at] >= 0 {
-				c.at = (c.at + c.skip) % maglevSize
-			}
-			t.entries[c.at] = int32(c.i)
-			if left--; left == 0 {
-				return t
-			}
-		}
-	}
-}
-
 // Hash picks the same backend for the same key as long as that backend is available, and spreads keys in
-// proportion to the weights. With a balance factor, a backend may reach its share of the requests in flight.
-// Then its keys go to another backend, always the same one first.
+// proportion to the weights. Pools of the same hosts pick the same host, whatever their ports. With a balance factor, a
+// backend may reach its share of the requests in flight. Then its keys go to another backend, always the same one first.
 //
 // Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "hash".
 type Hash struct {
@@ -631,33 +591,38 @@ type loadCount struct {
 // countEvery is how many picks use the same count, if there are many backends.
 const countEvery = 64
 
-// probes bounds the places that are tried to find a backend with room.
+// probes bounds the places that are tried to find a backend for a key.
 const probes = 32
 
-// Pick implements Policy.
+// Pick implements Policy. If the key's backend is not in avail or has its share, further places of the table follow. Their
+// order depends on the key alone, so pools of the same hosts agree on the second choice, too.
 func (h Hash) Pick(avail []*Backend, key uint64) *Backend {
 	t := h.table
-	if t == nil || len(t.list) != len(avail) || &t.list[0] != &avail[0] {
-		return rendezvous(avail, key) // the table still has the backends that were tried
+	if len(avail) == 1 {
+		return avail[0]
 	}
-	b := t.list[t.entries[key%maglevSize]]
-	if h.factor == 0 || len(avail) == 1 {
-		return b
+	if t == nil {
+		return rendezvous(avail, key)
 	}
-	total := h.load.count(t) + 1 // with the new request
+	whole := len(t.list) == len(avail) && &t.list[0] == &avail[0] // otherwise some were tried, or are full
+	bounded := whole && h.factor != 0
+	var total int64
+	if bounded {
+		total = h.load.count(t) + 1 // with the new request
+	}
 	at := key
 	for range probes {
-		if t.list[t.entries[at%maglevSize]].withinShare(h.factor, total, t.weight) {
-			return t.list[t.entries[at%maglevSize]]
+		if b := t.lookup(at); b != nil && (whole || contains(avail, b)) && (!bounded || b.withinShare(h.factor, total, t.weight)) {
+			return b
 		}
 		at = mix(at + 1)
 	}
-	for i := range avail { // few backends have room, but at least one does
-		if o := avail[(key+uint64(i))%uint64(len(avail))]; o.withinShare(h.factor, total, t.weight) {
-			return o
+	for i := 0; bounded && i < len(avail); i++ { // few backends have room, but at least one does
+		if b := avail[(key+uint64(i))%uint64(len(avail))]; b.withinShare(h.factor, total, t.weight) {
+			return b
 		}
 	}
-	return b
+	return rendezvous(avail, key)
 }
 
 // withinShare reports whether b, with one more request, has at most factor percent of its share of total, rounded up.
@@ -677,17 +642,4 @@ func (l *loadCount) count(t *maglev) int64 {
 		l.total += b.inFlight()
 	}
 	return l.total
-}
-
-// rendezvous is weighted rendezvous hashing. It needs no table, but looks at each backend.
-func rendezvous(avail []*Backend, key uint64) *Backend {
-	var best *Backend
-	lowest := math.Inf(1)
-	for _, b := range avail {
-		u := (float64(mix(key^hashBytes(b.id))>>11) + 1) / (1<<53 + 1) // above 0, below 1
-		if score := -math.Log(u) / float64(b.weight.Load()); score < lowest || best == nil {
-			best, lowest = b, score
-		}
-	}
-	return best
 }

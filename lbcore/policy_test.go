@@ -279,7 +279,7 @@ func BenchmarkPick(b *testing.B) {
 	}
 }
 
-// named makes n backends s0, s1 … of those weights, or of weight 100.
+// named makes n backends s0, s1 …, each on a host of its own, of those weights, or of weight 100.
 func named(n int, weight func(i int) int) []*Backend {
 	list := make([]*Backend, n)
 	for i := range list {
@@ -287,7 +287,7 @@ func named(n int, weight func(i int) int) []*Backend {
 		if weight != nil {
 			w = weight(i)
 		}
-		list[i] = newBackend(nil, BackendConfig{ID: fmt.Sprintf("s%d", i), Addr: netip.MustParseAddrPort("127.0.0.1:1"), Weight: w}, 3, time.Time{})
+		list[i] = newBackend(nil, BackendConfig{ID: fmt.Sprintf("s%d", i), Addr: hostAt(i, 1), Weight: w}, 3, time.Time{})
 		list[i].status.Store(&healthStatus{up: true})
 	}
 	return list

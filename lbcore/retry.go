@@ -56,11 +56,11 @@ func decideRetry(f failure, r *retryState, b backendFacts, cfg *PoolConfig) retr
 	}
 
 	// A healthy backend may close a kept connection at any time, or lose a SYN. A pinned request then stays with it, except
-	// for its last retry.
-	retriesLeft := r.retriesLeft(cfg)
+	// for its last retry. With a strict hash it never leaves.
+	retriesLeft, bound := r.retriesLeft(cfg), f.pinned && cfg.Hash.Strict
 	d.another = retriesLeft > 0
 	d.same = d.another && f.kind == connClosed && f.reused
-	d.stay = f.pinned && retriesLeft > 1 && (d.same || f.kind == connectTimeout)
+	d.stay = f.pinned && (retriesLeft > 1 || bound && d.another) && (d.same || f.kind == connectTimeout)
 
 	// A closed kept connection is no sign of overload. Nor are the requests that have waited for a backend, which all leave
 	// it at once.
@@ -71,15 +71,16 @@ func decideRetry(f failure, r *retryState, b backendFacts, cfg *PoolConfig) retr
 		if f.unaccepted() && d.another && cfg.RetryDelay > 0 {
 			d.pause = cfg.pauseAfter(r.pausedFor, false)
 		}
+		d.another = d.another && (d.stay || !bound)
 		return d
 	}
 
 	// During a short restart, pinned clients and backups are left as they are. After that, a request pauses only if nothing
 	// else can serve it. A session on a backup would outlast the restart, and a database would then have two writers.
 	short := !b.overdue && !f.hurried && r.pausedFor < cfg.restartWait()
-	d.another = d.another && !(short && f.pinned)
+	d.another = d.another && !(short && f.pinned) && !bound
 	keepsWriter := f.tcp || cfg.CloseOnDown
-	d.backup = !short && !keepsWriter && !b.othersLeft
+	d.backup = !short && !keepsWriter && !b.othersLeft && !bound
 	d.pause = cfg.pauseAfter(r.pausedFor, b.mayReturn)
 	if d.pause > 0 && f.unread() { // it is repeated only once, so the app must have closed its port by then
 		d.pause = max(d.pause, maxRestartPause)

@@ -8,9 +8,10 @@ import (
 
 // This file has what requests do while their backend is silent. health.go has the rule and the times.
 
-// pinnedTo is sticksTo with a time limit for a backend without checks, since nothing else would end the wait.
+// pinnedTo is sticksTo with a time limit for a backend without checks, since nothing else would end the wait. With a strict
+// hash, the wait ends with an error.
 func (x *exchange) pinnedTo(b *Backend) bool {
-	expired := b.unchecked.Load() && x.w.Now()-x.since >= x.pool.cfg.Timeouts.Connect
+	expired := b.unchecked.Load() && !x.pool.cfg.Hash.Strict && x.w.Now()-x.since >= x.pool.cfg.Timeouts.Connect
 	return !expired && x.sticksTo(b, x.pool.cfg)
 }
 

@@ -249,7 +249,7 @@ func firstWord(s string) string {
 
 func (c *checker) hash(raw *rawPool) (h settings.Hash) {
 	if raw.Policy != "hash" {
-		c.noEffect(`is for the policy "hash"`, `add policy = "hash", or leave it out`, &raw.HashOn, &raw.HashFallback, &raw.HashFactor)
+		c.noEffect(`is for the policy "hash"`, `add policy = "hash", or leave it out`, &raw.HashOn, &raw.HashFallback, &raw.HashFactor, &raw.HashStrict)
 		return h
 	}
 	h.On, h.Header, _ = strings.Cut(raw.HashOn.V, ":")
@@ -263,6 +263,9 @@ func (c *checker) hash(raw *rawPool) (h settings.Hash) {
 	h.BalanceFactor = raw.HashFactor.V
 	if f := h.BalanceFactor; f > 0 && f <= 100 {
 		c.add(raw.HashFactor.At, fmt.Sprintf("hash_balance_factor = %d is too low to place every request", f), "give 101 or more, such as 125, or 0 for no bound")
+	}
+	if h.Strict = raw.HashStrict.V; h.Strict && h.BalanceFactor != 0 {
+		c.add(raw.HashStrict.At, "hash_strict keeps a key with its backend, and hash_balance_factor gives it to another one", "leave one of them out")
 	}
 	return h
 }

@@ -18,12 +18,11 @@ type poolOutline struct {
 	Name      string
 	Servers   []uint32 `json:",omitempty"` // short digests of their spellings, since the keeper holds them; sorted
 	OneWriter bool     `json:",omitempty"`
-	Hashed    bool     `json:",omitempty"` // its policy spreads keys by the names of the backends
 	Signed    bool     `json:",omitempty"` // its sticky cookies are made from the names of pool and backend
 }
 
 func outlineOf(p *Pool) poolOutline {
-	o := poolOutline{Name: p.Name, OneWriter: p.Failback != "", Hashed: p.Policy == "hash"}
+	o := poolOutline{Name: p.Name, OneWriter: p.Failback != ""}
 	signed := len(p.Members.Backends) == 0
 	for _, b := range p.Members.Backends {
 		h := fnv.New32a()
@@ -88,7 +87,7 @@ func (s *Summary) markLosses(new *Summary, changes []Change) {
 		key := "pool." + was.Name
 		if is, stays := after.byName[was.Name]; stays {
 			respelled := slices.ContainsFunc(was.Servers, is.lacks) && slices.ContainsFunc(is.Servers, was.lacks)
-			note((was.Signed || was.Hashed) && respelled, key+".backends", "a server that is spelled anew loses the clients that stick to it")
+			note(was.Signed && respelled, key+".backends", "a server that is spelled anew loses the clients that stick to it")
 		} else if adds {
 			heirs, removed := slices.DeleteFunc(after.sharing(was), before.has), slices.DeleteFunc(before.sharing(was), after.has)
 			unclear := len(heirs) != 1 || len(removed) != 1

@@ -50,7 +50,7 @@ func TestADiffSaysWhatCannotFollowAName(t *testing.T) {
 		{"'a'; [pool.a]; ONE; WRITER", "'b'; [pool.a]; ONE; WRITER; [pool.b]; ONE; WRITER", "may keep its sessions"},
 		{"'a'; [pool.a]; ONE; STICKY", "'b'; [pool.b]; ONE; STICKY", "sticky cookies"},
 		{"'a'; [pool.a]; ONE; STICKY", "'a'; [pool.a]; HOST; STICKY", "that stick to it"},
-		{"'a'; [pool.a]; ONE; policy = 'hash'", "'a'; [pool.a]; HOST; policy = 'hash'", "that stick to it"},
+		{"'a'; [pool.a]; ONE; policy = 'hash'", "'a'; [pool.a]; HOST; policy = 'hash'", ""},
 	} {
 		if got := fmt.Sprint(Diff(parse(tc.from), parse(tc.to))); !strings.Contains(got, tc.want) || tc.want == "" && strings.Contains(got, "(") {
 			t.Errorf("%+v: %s", tc, got)

@@ -217,6 +217,7 @@ type rawPool struct {
 	HashOn       text         `toml:"hash_on" default:"source"`
 	HashFallback text         `toml:"hash_fallback" default:"source" oneof:"source,random"`
 	HashFactor   number       `toml:"hash_balance_factor" default:"0" min:"0" max:"65535"`
+	HashStrict   boolean      `toml:"hash_strict" default:"false"`
 	Backends     list         `toml:"backends" max:"10000"`
 	AllowTags    list         `toml:"allow_tags" max:"16"`
 	BackupTags   list         `toml:"backup_tags" max:"16"`

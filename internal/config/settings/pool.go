@@ -102,6 +102,7 @@ type Hash struct {
 	BalanceFactor int    `json:"balance_factor,omitempty"` // percent of its share of requests that a backend may have; 0: no limit
 
 	RandomFallback bool `json:"random_fallback,omitempty"` // a request without the header gets a random key
+	Strict         bool `json:"strict,omitempty"`          // a key never goes to another backend while its own is up
 }
 
 // Sticky makes clients return to the backend that answered them, by a cookie. It contains secrets, so only the keeper

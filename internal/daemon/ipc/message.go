@@ -536,6 +536,8 @@ type ForwardBackend struct {
 	Spared   bool `json:"spared,omitempty"`   // it has failed, but keeps its TCP connections
 	Replaced bool `json:"replaced,omitempty"` // another backend has all connections
 	Pending  bool `json:"pending,omitempty"`  // it is down only because its first check has not ended
+
+	Vacant int `json:"vacant,omitempty"` // the weight that it will have again, while it is down or drains
 }
 
 func (*ProxyState) kind() Kind { return kindProxyState }

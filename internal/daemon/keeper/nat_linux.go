@@ -143,7 +143,7 @@ func (g *group) natBackendsOf(f ipc.Forward) (backends []nat.Backend, state stat
 		return status.Finding{}
 	})
 	for _, b := range f.Backends {
-		be := nat.Backend{Addr: unmapped(b.Addr), Failed: b.Failed, Spared: b.Spared, Replaced: b.Replaced}
+		be := nat.Backend{Addr: unmapped(b.Addr), Vacant: b.Vacant, Failed: b.Failed, Spared: b.Spared, Replaced: b.Replaced}
 		if _, used := state.Backends[b.ID]; used {
 			be.Weight = b.Weight
 		}

@@ -46,7 +46,7 @@ func poolConfigs(pools []settings.Pool) ([]lbcore.PoolConfig, error) {
 			CloseOnDown: p.CloseOnDown,
 			Failback:    lbcore.Failback(p.Failback),
 			ErrorPages:  errorPages(p.ErrorPages),
-			Hash:        lbcore.HashConfig{On: lbcore.HashOn(p.Hash.On), Header: p.Hash.Header, BalanceFactor: p.Hash.BalanceFactor, RandomFallback: p.Hash.RandomFallback},
+			Hash:        lbcore.HashConfig{On: lbcore.HashOn(p.Hash.On), Header: p.Hash.Header, BalanceFactor: p.Hash.BalanceFactor, RandomFallback: p.Hash.RandomFallback, Strict: p.Hash.Strict},
 			RetryBudget: (*lbcore.RetryBudget)(p.RetryBudget), Outlier: lbcore.OutlierConfig(p.Outlier),
 			RetryDelay: p.RetryDelay, RestartWait: p.RestartWait,
 			Sticky: stickyConfig(p.Sticky), SlowStart: p.SlowStart, PanicThreshold: p.PanicThreshold,

@@ -3,7 +3,6 @@ package proxy
 import (
 	"context"
 	"fmt"
-	"hash/fnv"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -106,15 +105,13 @@ func allowed(s settings.Sources) func(netip.Addr) bool {
 	}
 }
 
-// pick selects a backend for a client's flow. It uses the same key for a client on all balancers.
+// pick selects a backend for a client's flow. A hash chooses the host that the client's TCP connections get.
 func (r *udpFrontends) pick(pool string, client netip.Addr) (udp.Lease, error) {
 	p := r.core.Pool(pool)
 	if p == nil {
 		return nil, fmt.Errorf("there is no pool %q", pool)
 	}
-	h := fnv.New64a()
-	h.Write(client.AsSlice())
-	got, err := p.Acquire(h.Sum64())
+	got, err := p.Acquire(lbcore.SourceKey(client))
 	if err != nil {
 		return nil, err
 	}
@@ -196,6 +193,8 @@ func forwards(frontends []settings.Frontend, snapshot lbcore.Snapshot) (all []ip
 				passedOver := b.InReserve || b.Avoided || be.Replaced
 				if b.State == lbcore.StateUp && !passedOver {
 					be.Weight = forwardWeight(b.Weight, b.Share)
+				} else if !b.InReserve && !be.Replaced {
+					be.Vacant = b.Weight
 				}
 				out.Backends = append(out.Backends, be)
 			}

@@ -1,9 +1,12 @@
 package nat
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/forward/slots"
 )
 
 // Plan is what a [Translator] puts in force.
@@ -66,10 +69,28 @@ func (s *Service) Carries(udp bool) bool { return udp && !s.NoUDP || !udp && !s.
 type Backend struct {
 	Addr   netip.AddrPort
 	Weight int  // 0: it keeps its connections but gets no new ones
+	Vacant int  // the weight that it will have again, while it is down or drains
 	Failed bool // its checks have failed
 
 	Spared   bool // it keeps its TCP connections though it has failed, since another balancer sees it up
 	Replaced bool // its connections end, since another backend is to have all
+}
+
+// slotsFor returns the address of a backend for each slot. A service that chooses by the client's address gives the client the
+// same host as other services with these hosts do.
+func (s *Service) slotsFor(backends []Backend) slots.Table {
+	if s.ByAddress {
+		var servers []slots.Server
+		for _, b := range backends {
+			servers = append(servers, slots.Server{Addr: b.Addr, Weight: cmp.Or(b.Weight, b.Vacant), Out: b.Weight == 0})
+		}
+		return slots.ByHost(servers)
+	}
+	var members []slots.Member
+	for _, b := range backends {
+		members = append(members, slots.Member{Name: b.Addr.String(), Weight: b.Weight})
+	}
+	return slots.New(members)
 }
 
 // lost reports whether the backend's TCP connections must end.

@@ -403,16 +403,13 @@ func (b builder) fillSlots(i int, backends []Backend) {
 		if len(vipsOf(&b.cfg.Services[i], f)) == 0 {
 			continue
 		}
-		var members []slots.Member
+		own := slices.DeleteFunc(slices.Clone(backends), func(be Backend) bool { return nft.IPOf(be.Addr.Addr()) != f })
 		keys := make(map[string][]byte)
-		for _, be := range backends {
-			if nft.IPOf(be.Addr.Addr()) == f {
-				members = append(members, slots.Member{Name: be.Addr.String(), Weight: be.Weight})
-				keys[be.Addr.String()] = addrPortKey(be.Addr)
-			}
+		for _, be := range own {
+			keys[be.Addr.String()] = addrPortKey(be.Addr)
 		}
 		var entries []nft.Entry
-		for slot, owner := range slots.New(members) {
+		for slot, owner := range b.cfg.Services[i].slotsFor(own) {
 			entries = append(entries, nft.Entry{Key: nft.NumberKey(uint32(slot)), Value: keys[owner]})
 		}
 		b.Empty(nft.Inet, b.table, slotsOf(i, f))

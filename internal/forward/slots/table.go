@@ -34,6 +34,15 @@ type Table []string
 // slot or two, and the order of members does not matter. When a member leaves or changes its weight, few
 // clients of the other members move.
 func New(members []Member) Table {
+	table := make(Table, Slots)
+	if table.fill("", members); table[0] == "" {
+		return nil
+	}
+	return table
+}
+
+// fill gives the slots that the owner from has to the members.
+func (t Table) fill(from string, members []Member) {
 	var all []*permutation
 	heaviest := 0
 	for _, m := range members {
@@ -42,21 +51,17 @@ func New(members []Member) Table {
 			heaviest = max(heaviest, m.Weight)
 		}
 	}
-	if len(all) == 0 {
-		return nil
-	}
 	slices.SortFunc(all, func(a, b *permutation) int { return cmp.Compare(a.member.Name, b.member.Name) })
-	table := make(Table, Slots)
-	for taken := 0; ; {
+	for left := len(t.Of(from)); left > 0 && len(all) > 0; {
 		for _, w := range all {
 			w.turns += w.member.Weight
 			if w.turns < heaviest {
 				continue
 			}
 			w.turns -= heaviest
-			table[w.next(table)] = w.member.Name
-			if taken++; taken == Slots {
-				return table
+			t[w.next(t, from)] = w.member.Name
+			if left--; left == 0 {
+				return
 			}
 		}
 	}
@@ -110,9 +115,9 @@ func mix(h uint64) uint64 {
 	return h ^ h>>33
 }
 
-// next returns the first slot of the order that is still free.
-func (w *permutation) next(t Table) int {
-	for t[w.slot] != "" {
+// next returns the first slot of the order that the owner from still has.
+func (w *permutation) next(t Table, from string) int {
+	for t[w.slot] != from {
 		w.slot = (w.slot + w.step) % Slots
 	}
 	return w.slot

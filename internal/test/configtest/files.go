@@ -112,6 +112,8 @@ backends = ["web.example.com:80"]
 nameservers = ["10.0.0.53"]
 check = { http = "/", status = "200" }
 [pool.db]
+policy = "hash"
+hash_strict = true
 [auth.staff]
 users = ["ann:$2y$05$abcdefghijklmnopqrstuuVYN9tE1nEyMNlrzZ0fl9BfQvC4xVYNy"]
 [bgp]

@@ -78,7 +78,7 @@ func cachedReleased(dir string) (binary string, err error) {
 func TestThisVersionAndTheReleasedOneAreAPair(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]func(s *site, old string){
-		"proxy": mixedProxies, "spread": mixedSpread, "forward": mixedForwarding, "apply": mixedApply,
+		"proxy": mixedProxies, "spread": mixedSpread, "forward": mixedForwarding, "hash": mixedHashes, "apply": mixedApply,
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t)

@@ -1,0 +1,63 @@
+package lbcore_test
+
+import (
+	"fmt"
+	"net/http"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+	"github.com/tandem-lb/tandem/lbcore"
+)
+
+func TestAcquireChoosesTheBackendOfAClientsConnections(t *testing.T) {
+	l := newTestbed(t, namedBackends(t, 5), policy("hash", lbcore.HashConfig{}), longChecks, noRetries)
+	for i := range 30 {
+		client := fmt.Sprintf("127.0.0.%d", i+2)
+		c := l.from(client)
+		c.send(get)
+		_, who := c.response(t, "GET")
+		lease, err := l.Pool(l.pool.Name).Acquire(lbcore.SourceKey(netip.MustParseAddr(client)))
+		must(t, err)
+		if lease.Backend().ID() != who {
+			t.Errorf("%s is answered by %s, and its key leads to %s", client, who, lease.Backend().ID())
+		}
+		lease.Done(nil)
+	}
+}
+
+// pathOf returns a path that the pool hashes to a backend.
+func (l *testbed) pathOf(id string) string {
+	for i := 0; ; i++ {
+		if path := fmt.Sprint("/", i); l.backendFor(path, "") == id {
+			return path
+		}
+	}
+}
+
+func TestAStrictHashWaitsForItsFullBackend(t *testing.T) {
+	release := make(chan struct{})
+	busy := httpBackend(t, "busy", func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.RawQuery == "hold" {
+			select {
+			case <-release:
+			case <-r.Context().Done():
+			}
+		}
+		fmt.Fprint(w, "busy")
+	})
+	busy.MaxConn = 1
+	l := newTestbed(t, append(namedBackends(t, 1), busy), policy("hash", lbcore.HashConfig{On: lbcore.HashPath, Strict: true}), longChecks, oneLoop,
+		func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.QueueTimeout = time.Minute })
+	path, first, second := l.pathOf("busy"), l.dial(), l.dial()
+	first.send("GET " + path + "?hold HTTP/1.1\r\nHost: a\r\n\r\n")
+	second.send("GET " + path + "?hold HTTP/1.1\r\nHost: a\r\n\r\n")
+	testenv.Until(t, "one request waits", func() bool { return l.poolState().Waiting == 1 })
+	close(release)
+	for _, c := range []*rawConn{first, second} {
+		if _, who := c.response(t, "GET"); who != "busy" {
+			t.Errorf("%s has answered", who)
+		}
+	}
+}

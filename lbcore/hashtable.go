@@ -1,0 +1,164 @@
+package lbcore
+
+import (
+	"cmp"
+	"math"
+	"slices"
+)
+
+// maglevSize is the number of places in a table (a prime). Each share is exact to one place, so to a hundredth for up
+// to about 600 hosts.
+const maglevSize = 65537
+
+// maglev is a table that gives each key a host (Eisenbud et al., "Maglev", NSDI 2016, 3.4), in proportion to the
+// weights, and then one of that host's backends. Ports and IDs play no part in the choice of the host, so pools of the
+// same hosts agree. When other hosts come or go, nearly every key keeps its backend. The table is immutable, and
+// the same on all balancers that see the same backends. The checkers make it, so it costs a loop nothing.
+type maglev struct {
+	list    []*Backend // its backends
+	hosts   []hashHost // sorted by name
+	entries []int32    // indexes in hosts
+	weight  int        // the sum of all weights in list
+}
+
+// hashHost is a host of which at least one backend gets requests.
+type hashHost struct {
+	name  string
+	seats []seat
+}
+
+// seat is a backend's claim to some keys of its host. A backend that is out for a time keeps its seat, and passes the keys
+// on. Otherwise its host would lose keys, among them those of the backends that still serve.
+type seat struct {
+	b      *Backend
+	id     uint64  // a hash of the backend's ID
+	weight float64 // as configured
+	takes  float64 // the part of these keys that it takes: 0 while it is out, and less than 1 while it starts slowly
+}
+
+// hashName returns the name under which the hash knows the backend's host.
+func (b *Backend) hashName() string {
+	if b.socket != "" {
+		return b.id
+	}
+	return b.addr.Addr().Unmap().WithZone("").String() // each balancer has its own names for its interfaces
+}
+
+// newMaglev makes the table for the backends in list. out are those that would be in it if they were up and did not drain.
+func newMaglev(list []*Backend, out ...*Backend) *maglev {
+	t := &maglev{list: list}
+	seats := make(map[string][]seat, len(list))
+	for _, b := range list {
+		name, w, full := b.hashName(), b.weight.Load(), float64(b.configuredWeight.Load())
+		seats[name] = append(seats[name], seat{b, hashBytes(b.id), full, float64(w) / full})
+		t.weight += int(w)
+	}
+	for _, b := range out {
+		if name := b.hashName(); seats[name] != nil {
+			seats[name] = append(seats[name], seat{b, hashBytes(b.id), float64(b.configuredWeight.Load()), 0})
+		}
+	}
+	for name, all := range seats {
+		t.hosts = append(t.hosts, hashHost{name, all})
+	}
+	slices.SortFunc(t.hosts, func(a, b hashHost) int { return cmp.Compare(a.name, b.name) })
+	if len(list) > 0 {
+		t.fill()
+	}
+	return t
+}
+
+// fill lets the hosts claim the places in turns.
+func (t *maglev) fill() {
+	type claimant struct {
+		at, skip     uint64
+		weight, owed int
+	}
+	claimants := make([]claimant, len(t.hosts))
+	maximum := 0
+	for i := range t.hosts {
+		h, w := hashBytes(t.hosts[i].name), t.hosts[i].weigh()
+		claimants[i] = claimant{at: h % maglevSize, skip: mix(h+1)%(maglevSize-1) + 1, weight: w}
+		maximum = max(maximum, w)
+	}
+	t.entries = slices.Repeat([]int32{-1}, maglevSize)
+	for left := maglevSize; ; {
+		for i := range claimants {
+			c := &claimants[i]
+			if c.owed += c.weight; c.owed < maximum { // lighter hosts claim places less often
+				continue
+			}
+			c.owed -= maximum
+			for t.entries[c.at] >= 0 {
+				c.at = (c.at + c.skip) % maglevSize
+			}
+			t.entries[c.at] = int32(i)
+			if left--; left == 0 {
+				return
+			}
+		}
+	}
+}
+
+// weigh returns the host's weight. If all its backends start slowly, the host as a whole does, so weigh raises the parts
+// that they take until the first of them passes no keys on.
+func (h *hashHost) weigh() int {
+	var sum, most float64
+	for _, s := range h.seats {
+		sum, most = sum+s.weight, max(most, s.takes)
+	}
+	for i := range h.seats {
+		h.seats[i].takes /= most
+	}
+	return max(int(math.Round(sum*most)), 1)
+}
+
+// lookup returns the backend of a key, or nil if that backend passes the key on.
+func (t *maglev) lookup(key uint64) *Backend {
+	seats := t.hosts[t.entries[key%maglevSize]].seats
+	best := &seats[0]
+	if len(seats) == 1 {
+		return best.b
+	}
+	lowest := math.Inf(1)
+	for i := range seats { // rendezvous hashing
+		s := &seats[i]
+		u := fraction(key ^ s.id)
+		if 1-u >= lowest*s.weight { // -log(u) is at least 1-u, so most seats need no logarithm
+			continue
+		}
+		if score := -math.Log(u) / s.weight; score < lowest {
+			best, lowest = s, score
+		}
+	}
+	if fraction(^key) > best.takes {
+		return nil
+	}
+	return best.b
+}
+
+// fraction hashes a key to a number above 0 and up to 1.
+func fraction(key uint64) float64 { return float64(int64(mix(key)>>11)+1) / (1 << 53) }
+
+// rendezvous is weighted rendezvous hashing. It needs no table, but looks at each backend.
+func rendezvous(avail []*Backend, key uint64) *Backend {
+	var best *Backend
+	lowest := math.Inf(1)
+	for _, b := range avail {
+		if score := -math.Log(fraction(key^hashBytes(b.id))) / float64(b.weight.Load()); score < lowest || best == nil {
+			best, lowest = b, score
+		}
+	}
+	return best
+}
+
+// outOf returns the backends that get no requests now, but are of the same kind as those that do.
+func (t *tiers) outOf(all []*Backend) []*Backend {
+	serves := make(map[*Backend]bool, len(t.avail))
+	for _, b := range t.avail {
+		serves[b] = true
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(b *Backend) bool {
+		return serves[b] || b.stickOnly.Load() || b.backup.Load() != t.onBackups
+	})
+}
