@@ -131,8 +131,10 @@ func (c *comparison) run(ctx context.Context, limit time.Duration) error {
 			first = append(first, question{TestRequest: importer.TestRequest{Method: "GET", Host: "nobody.invalid", Path: "/"}.At(at)})
 		}
 	}
-	second, served := c.followUp(c.askAll(ctx, first, began.Add(limit*2/5)))
+	outcomes := c.askAll(ctx, first, began.Add(limit*2/5))
+	second, served := c.followUp(outcomes)
 	c.askAll(ctx, second, began.Add(limit*2/3))
+	c.compareHosts(ctx, outcomes)
 	c.comparePorts()
 	for _, name := range slices.Sorted(maps.Keys(c.plan.Sections)) {
 		if c.plan.Sections[name].Used && !c.reached[name] {

@@ -8,7 +8,7 @@
 //  2. the checks that the servers get;
 //  3. the requests that package importer makes of the old file's conditions;
 //  4. for each result of these, other methods, headers, spellings, responses and handshakes, and how repeated requests
-//     are shared among the servers;
+//     are shared among the servers, and whether a client meets the same host at each port;
 //  5. what happens while the servers restart, and when they show a certificate that nobody has signed;
 //  6. who gets the requests while the servers fail their checks.
 //

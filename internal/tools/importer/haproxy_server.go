@@ -553,6 +553,7 @@ func (b *builder) clientPorts() {
 		if became, _ := b.lastResult(p.from.position); became == Taken {
 			b.record(p.from.position, Taken, "a pool for each port that clients use, since a server has none of its own")
 		}
+		p.keepHosts(ports[0])
 		for _, port := range ports {
 			name := b.poolName(p.from.name + ":" + port)
 			b.copyPool(p, name, port)
@@ -567,6 +568,44 @@ func (b *builder) clientPorts() {
 			return x.gone
 		})
 	}
+}
+
+// keepHosts makes the pools of a section's ports agree on the host of a client, although each has its own view of the
+// servers. They all check the same port, and none leaves a server that is up because it refuses or is full at one port.
+func (p *proxy) keepHosts(firstPort string) {
+	if p.pool.value("policy") != quote("hash") || p.pool.has("hash_on") {
+		return
+	}
+	if !p.leavesHashedServer() {
+		p.pool.set("hash_strict", "true", p.from.position)
+	}
+	port, _ := strconv.Atoi(firstPort)
+	backends := p.pool.list("backends", p.from.position).items
+	for i, x := range backends {
+		m := withOffset().FindStringSubmatch(x.value)
+		if m == nil || p.has("check.port") || slices.ContainsFunc(strings.Fields(strings.Trim(m[3], `"`)), setsCheckPort) {
+			continue
+		}
+		if offset, _ := strconv.Atoi(m[2]); port+offset >= 1 && port+offset <= 65535 { // HAProxy 1 checked the first port
+			backends[i].value = fmt.Sprintf(`%s check_port=%d"`, strings.TrimSuffix(x.value, `"`), port+offset)
+		}
+	}
+}
+
+func setsCheckPort(word string) bool {
+	return word == "nocheck" || strings.HasPrefix(word, "check_port=")
+}
+
+// leavesHashedServer reports whether HAProxy's retries go to another server than that of the client's address. Its default
+// hash chooses the same one again, also with option redispatch.
+func (p *proxy) leavesHashedServer() (leaves bool) {
+	for _, d := range p.body {
+		if slices.Contains(d.words, "redispatch") && slices.Contains([]string{"option", "no", "redispatch"}, d.words[0]) {
+			leaves = d.words[0] != "no" && last(d.words) != "0"
+		}
+	}
+	kind, _ := p.find("hash-type")
+	return leaves && (slices.Contains(kind.words, "consistent") || slices.ContainsFunc(p.body, byAddress))
 }
 
 // eachFrontend calls do for each table of each frontend, with the frontend's port.

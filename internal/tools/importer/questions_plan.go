@@ -44,6 +44,7 @@ type TestServer struct {
 type TestSection struct {
 	Used         bool // a frontend leads to it
 	Hashes       bool // it chooses a server by a hash or a table
+	BySource     bool // it does so by the client's address
 	Checked      bool
 	CheckSpeaks  bool // the check expects a response, so a mock can fail it and still serve
 	Backups      bool
@@ -158,8 +159,9 @@ func (a *TestPlan) addServers(b *builder, p *proxy) {
 			defaults = append(defaults, w[1:]...)
 		case w[0] == "balance" && len(w) > 1:
 			section.Hashes = section.Hashes || !slices.Contains([]string{"roundrobin", "static-rr", "leastconn", "first"}, w[1])
+			section.BySource = w[1] == "source" || slices.ContainsFunc(p.body, byAddress)
 		case w[0] == "stick":
-			section.Hashes = true
+			section.Hashes, section.BySource = true, section.BySource || byAddress(d)
 		case w[0] == "server-template" && len(w) > 3:
 			w = w[1:]
 			fallthrough
