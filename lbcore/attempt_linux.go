@@ -189,7 +189,7 @@ func (x *exchange) userTimeout() time.Duration {
 // idleConn returns an idle connection to b, or nil. A retry gets a new connection, since all idle ones may have failed
 // together. So does a request that could not be repeated if the idle connection is closing, or may be about to.
 func (x *exchange) idleConn(b *Backend) *upstream {
-	if x.isRetry() || x.raw || x.pool.cfg.SendProxy != 0 {
+	if x.isRetry() || x.raw {
 		return nil
 	}
 	if x.pool.cfg.http2() {
@@ -200,7 +200,7 @@ func (x *exchange) idleConn(b *Backend) *upstream {
 	}
 	for {
 		u := x.privateConn(b)
-		if u == nil {
+		if u == nil && x.pool.cfg.SendProxy == 0 { // a PROXY header names one client
 			u = x.w.popIdle(b)
 		}
 		if u != nil && (u.tls != nil) != (x.pool.tls != nil) { // made before a reload

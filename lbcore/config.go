@@ -407,8 +407,8 @@ type PoolConfig struct {
 	// ErrorPages go before those of the frontend, once a request has been given to this pool.
 	ErrorPages map[int]ErrorPage
 	// SendProxy makes each connection to a backend begin with a header of the PROXY protocol of this version, 1
-	// or 2. Each connection then serves only one request or TCP connection. 0: no header. Checks send one too,
-	// which names no client, unless they have a port of their own.
+	// or 2. Each connection then serves only one request or TCP connection, unless its client signs in on it by NTLM or
+	// Negotiate. 0: no header. Checks send one too, which names no client, unless they have a port of their own.
 	SendProxy int
 	// Protocol is ProtocolHTTP1 (the default) or ProtocolHTTP2, which gRPC needs. Without TLS, HTTP/2 begins
 	// without asking the backend (prior knowledge).
@@ -470,7 +470,7 @@ func (c PoolConfig) withDefaults() (PoolConfig, error) {
 	if c.Sticky != nil {
 		s := *c.Sticky
 		s.check(bad)
-		s.SameSite = cmp.Or(s.SameSite, "Lax")
+		s.SameSite = cmp.Or(s.SameSite, "Unset")
 		c.Sticky = &s
 	}
 	if c.SlowStart < 0 || c.SlowStart > time.Hour {

@@ -576,7 +576,7 @@ func (l *testbed) browse(cookie string) (who, set string) {
 	must(l.t, err)
 	for _, c := range resp.Cookies() {
 		if c.Name == "lb" {
-			if set != "" || !c.HttpOnly || c.Secure || c.SameSite != http.SameSiteLaxMode || c.Path != "/" || c.MaxAge != 3600 {
+			if set != "" || !c.HttpOnly || c.Secure || c.SameSite != 0 || c.Path != "/" || c.MaxAge != 3600 {
 				l.t.Errorf("a cookie %v", c)
 			}
 			set = c.Value

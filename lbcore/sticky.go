@@ -27,7 +27,8 @@ type StickyConfig struct {
 	// MaxAge is how long a browser keeps the cookie, in whole seconds, up to a year. 0 means until the browser
 	// is closed.
 	MaxAge time.Duration
-	// SameSite is "Lax" (the default), "Strict", "None", or "Unset" for a cookie without this attribute.
+	// SameSite is "Lax", "Strict", "None", or "Unset" (the default) for a cookie without this attribute. With "Lax" and
+	// "Strict", a user whom a sign-in service sends back by POST loses the backend.
 	SameSite string
 	// Secure says when the cookie has that attribute: "tls" (the default) on connections with TLS, "always" or "never".
 	Secure string

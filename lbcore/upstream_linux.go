@@ -197,8 +197,8 @@ func (u *upstream) release(ok bool) {
 	}
 	t := &x.pool.cfg.Timeouts
 	idle := &u.slot().conns.idle
-	ok = ok && !x.raw && !u.tlsPending() && x.pool.cfg.SendProxy == 0 && (!u.readable || u.quiet())
-	if !ok || u.noReuse || u.eof || u.connecting || u.b.gone() || idle.n >= x.pool.cfg.MaxIdle {
+	ok = ok && !x.raw && !u.tlsPending() && (u.owner != nil || x.pool.cfg.SendProxy == 0) && (!u.readable || u.quiet())
+	if !ok || u.noReuse || u.eof || u.connecting || u.b.gone() {
 		u.close()
 		return
 	}
@@ -206,7 +206,7 @@ func (u *upstream) release(ok bool) {
 		u.waitForOwner()
 		return
 	}
-	if u.b.takeWorkerWanted() {
+	if idle.n >= x.pool.cfg.MaxIdle || u.b.takeWorkerWanted() {
 		u.close()
 		return
 	}

@@ -295,9 +295,9 @@ func (d *Definition) service(name string, o *options) *service {
 	}
 	if sticky := o.below(lb + "sticky"); len(sticky) > 0 && o.take(lb+"sticky") != "false" && o.take(lb+"sticky.cookie") != "false" {
 		s.cookie, s.maxAge = cmp.Or(o.take(lb+"sticky.cookie.name"), "_"+Sum([]byte(name))[:5]), o.number(lb+"sticky.cookie.maxage", 0)
-		s.sameSite = cmp.Or(strings.ToLower(o.take(lb+"sticky.cookie.samesite")), "lax")
+		s.sameSite = cmp.Or(strings.ToLower(o.take(lb+"sticky.cookie.samesite")), "unset")
 		d.ignore(o, "the cookie is for the whole host, HttpOnly, and Secure over TLS", lb+"sticky")
-		if !isName(strings.ReplaceAll(s.cookie, ".", "_")) || len(s.cookie) > 64 || !slices.Contains([]string{"lax", "strict", "none"}, s.sameSite) || s.maxAge < 0 || s.maxAge > 400*24*3600 {
+		if !isName(strings.ReplaceAll(s.cookie, ".", "_")) || len(s.cookie) > 64 || !slices.Contains([]string{"lax", "strict", "none", "unset"}, s.sameSite) || s.maxAge < 0 || s.maxAge > 400*24*3600 {
 			s.problem = "the name, sameSite or maxAge of its cookie cannot be used"
 		}
 	}
