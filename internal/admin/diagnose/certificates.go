@@ -162,6 +162,6 @@ func (f *finder) ordered(c status.Certificate, good bool, now time.Time) {
 		}
 		f.add("certificate-not-issued", !good, orderRemedy(o)+"; it is tried again "+again, "There is no new certificate for %s: %s.", names(c.Names), strings.TrimSuffix(o.Error, "."))
 	case !good:
-		f.add("certificate-ordered", false, "wait: this takes a few seconds", "The certificate for %s is being ordered.", names(c.Names))
+		f.add("certificate-ordered", false, "wait: this takes seconds, or with some authorities a few minutes", "The certificate for %s is being ordered.", names(c.Names))
 	}
 }

@@ -31,6 +31,8 @@ const (
 	// requestLimit bounds one request to an authority, and pollLimit the wait for its decision.
 	requestLimit = 30 * time.Second
 	pollLimit    = 3 * time.Minute
+	// longestPoll bounds the pause between two polls, whatever the authority asks for. ZeroSSL asks for a day.
+	longestPoll = 15 * time.Second
 	// dnsLimit bounds a call of the program that writes DNS records, which waits until the records can be seen.
 	dnsLimit = 10 * time.Minute
 	maxError = 500 // bytes of an error that are kept
@@ -68,7 +70,7 @@ func newOrderer(cfg *ipc.Certify, b storage, pause func(failures int) time.Durat
 	}
 	tr := http.DefaultTransport.(*http.Transport).Clone()
 	tr.TLSClientConfig = &tls.Config{RootCAs: roots}
-	o := &orderer{cfg: cfg, store: b, pause: pause, retryAfter: &retryAfter{next: tr}}
+	o := &orderer{cfg: cfg, store: b, pause: pause, retryAfter: &retryAfter{next: tr, longestPoll: longestPoll}}
 	o.client = &acme.Client{
 		Directory: cfg.Authority, UserAgent: "tandem", PollInterval: time.Second, PollTimeout: pollLimit,
 		HTTPClient: &http.Client{Transport: o.retryAfter, Timeout: requestLimit},
@@ -99,9 +101,11 @@ func rootsFor(own []byte, system func() *x509.CertPool) (*x509.CertPool, error) 
 	return pool, nil
 }
 
-// retryAfter notes when an overloaded authority wants to be asked again.
+// retryAfter notes when an overloaded authority wants to be asked again. It also bounds the pause between two polls, for
+// which the client would sleep beyond its own time limit.
 type retryAfter struct {
-	next http.RoundTripper
+	next        http.RoundTripper
+	longestPoll time.Duration
 
 	mu    sync.Mutex
 	until time.Time
@@ -114,17 +118,20 @@ func (l *retryAfter) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	resp.Body = http.MaxBytesReader(nil, resp.Body, maxResponse)
-	if resp.StatusCode == http.StatusTooManyRequests || resp.StatusCode == http.StatusServiceUnavailable {
-		value := resp.Header.Get("Retry-After")
-		at, err := http.ParseTime(value)
-		if seconds, bad := strconv.Atoi(value); bad == nil {
-			at, err = time.Now().Add(time.Duration(min(seconds, 7*24*3600))*time.Second), nil
-		}
-		if err == nil {
-			l.mu.Lock()
-			l.until = at
-			l.mu.Unlock()
-		}
+	value := resp.Header.Get("Retry-After")
+	at, err := http.ParseTime(value)
+	if seconds, bad := strconv.Atoi(value); bad == nil {
+		at, err = time.Now().Add(time.Duration(min(seconds, 7*24*3600))*time.Second), nil
+	}
+	overloaded := resp.StatusCode == http.StatusTooManyRequests || resp.StatusCode == http.StatusServiceUnavailable
+	if overloaded && err == nil {
+		l.mu.Lock()
+		l.until = at
+		l.mu.Unlock()
+	}
+	if value != "" && r.Method == http.MethodPost { // the response to a GET says when to ask for the time of renewal again
+		pause := min(max(time.Until(at).Round(time.Second), time.Second), l.longestPoll)
+		resp.Header.Set("Retry-After", strconv.Itoa(int(pause.Seconds())))
 	}
 	return resp, nil
 }
@@ -336,13 +343,11 @@ func (o *orderer) prove(ctx context.Context, account acme.Account, name, url str
 	if err != nil || auth.Status == acme.StatusValid {
 		return err
 	}
-	wanted := o.challengeType(o.store.entry(name).Plan.Failures)
-	i := slices.IndexFunc(auth.Challenges, func(c acme.Challenge) bool { return c.Type == wanted })
-	if i < 0 {
-		return fmt.Errorf("the authority does not take a proof by %s for %s", wanted, name)
+	c, err := chooseChallenge(auth.Challenges, o.challengeTypes(o.store.entry(name).Plan.Failures))
+	if err != nil {
+		return err
 	}
-	c := auth.Challenges[i]
-	if wanted == acme.ChallengeTypeDNS01 {
+	if c.Type == acme.ChallengeTypeDNS01 {
 		record := []string{c.DNS01TXTRecordName() + ".", c.DNS01KeyAuthorization()}
 		if err := o.run(ctx, "present", record[0], record[1]); err != nil {
 			return err
@@ -358,20 +363,51 @@ func (o *orderer) prove(ctx context.Context, account acme.Account, name, url str
 			return err
 		}
 	}
-	_, err = o.client.PollAuthorization(ctx, account, auth)
-	return err
+	if auth, err = o.client.PollAuthorization(ctx, account, auth); err == nil || auth.Status != acme.StatusPending {
+		return err
+	}
+	for _, tried := range auth.Challenges { // an authority that will try the proof again leaves it undecided (RFC 8555, 8.2)
+		if tried.Type == c.Type && tried.Error != nil && tried.Error.Type+tried.Error.Detail != "" {
+			return tried.Error
+		}
+	}
+	return fmt.Errorf("the authority has not accepted the proof by %s: %w", c.Type, err)
 }
 
-// challengeType selects how a name is proven. If there is a program that writes DNS records, it is by DNS. Else HTTP and
-// TLS take turns, as far as there are frontends for them, since an authority may reach only one of the two.
-func (o *orderer) challengeType(failures int) string {
+// challengeTypes returns the ways in which a name can be proven, the best first. If there is a program that writes DNS
+// records, it is by DNS. Else HTTP and TLS take turns, as far as there are frontends for them, since an authority may reach
+// only one of the two.
+func (o *orderer) challengeTypes(failures int) []string {
 	switch {
 	case len(o.cfg.DNS) > 0:
-		return acme.ChallengeTypeDNS01
-	case !o.cfg.HTTP, o.cfg.TLS && failures%2 == 1:
-		return acme.ChallengeTypeTLSALPN01
+		return []string{acme.ChallengeTypeDNS01}
+	case !o.cfg.HTTP:
+		return []string{acme.ChallengeTypeTLSALPN01}
+	case !o.cfg.TLS:
+		return []string{acme.ChallengeTypeHTTP01}
+	case failures%2 == 1:
+		return []string{acme.ChallengeTypeTLSALPN01, acme.ChallengeTypeHTTP01}
 	}
-	return acme.ChallengeTypeHTTP01
+	return []string{acme.ChallengeTypeHTTP01, acme.ChallengeTypeTLSALPN01}
+}
+
+// chooseChallenge returns the offered challenge of the first possible type. One that the authority is still working on goes
+// before that.
+func chooseChallenge(offered []acme.Challenge, possible []string) (acme.Challenge, error) {
+	var types []string
+	for _, c := range offered {
+		if c.Status == acme.StatusProcessing && slices.Contains(possible, c.Type) {
+			return c, nil
+		}
+		types = append(types, c.Type)
+	}
+	for _, wanted := range possible {
+		if i := slices.Index(types, wanted); i >= 0 {
+			return offered[i], nil
+		}
+	}
+	return acme.Challenge{}, fmt.Errorf("the authority offers only %s, and this balancer can prove the name only by %s; "+
+		"http-01 needs an HTTP frontend on port 80, and dns-01 a program in acme.dns", strings.Join(types, " and "), strings.Join(possible, " or "))
 }
 
 // finish asks for the certificate of an order whose names are proven, and waits for it.
