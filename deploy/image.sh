@@ -7,6 +7,9 @@
 # binary, for 'docker load', and added to SHA256SUMS.
 set -euo pipefail
 dockerfile=$(realpath "$(dirname "$0")/docker/Dockerfile")
+# An attestation turns an image into a list of images, which 'docker manifest create' refuses.
+# Docker 29 adds one by default. Older builders ignore this variable, but would refuse a flag.
+export BUILDX_NO_DEFAULT_ATTESTATIONS=1
 cd "${1:-dist}"
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
