@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
-	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -20,7 +19,12 @@ import (
 // server runs a name server on loopback, by UDP and TCP.
 func server(t *testing.T, answer dns.HandlerFunc) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	return serverAt(t, "127.0.0.1:0", answer)
+}
+
+func serverAt(t *testing.T, at string, answer dns.HandlerFunc) string {
+	t.Helper()
+	l, err := net.Listen("tcp", at)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +39,13 @@ func server(t *testing.T, answer dns.HandlerFunc) string {
 		<-started
 		t.Cleanup(func() { s.Shutdown() })
 	}
+	t.Cleanup(func() { silent.Delete(l.Addr().String()) })
 	return l.Addr().String()
+}
+
+// once is the first lookup of a watch.
+func (r Resolver) once(ctx context.Context, name string) (discovery.Answer, error) {
+	return r.follow(ctx, name, new(string))
 }
 
 func TestNamesAreLookedUp(t *testing.T) {
@@ -70,36 +80,29 @@ func TestNamesAreLookedUp(t *testing.T) {
 		}
 		w.WriteMsg(a)
 	})
-	hosts := filepath.Join(t.TempDir(), "hosts")
-	if err := os.WriteFile(hosts, []byte("10.0.3.1 Near near.test # here\r\nnonsense near\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	r := Resolver{Hosts: hosts, Servers: []string{at}}
-	if a, err := r.Lookup(t.Context(), "many.test"); err != nil || len(a.Targets) != 200 || a.TTL != 7*time.Second {
+	r := Resolver{Servers: []string{at}}
+	if a, err := r.once(t.Context(), "many.test"); err != nil || len(a.Targets) != 200 || a.TTL != 7*time.Second {
 		t.Errorf("a long answer: %d, %v, %v", len(a.Targets), a.TTL, err)
 	}
 	want := discovery.Target{Addr: netip.MustParseAddr("10.0.2.1"), Port: 8080, Weight: 50}
-	if a, err := r.Lookup(t.Context(), "_http._tcp.app.test"); err != nil || len(a.Targets) != 1 || a.Targets[0] != want || a.TTL != 9*time.Second {
+	if a, err := r.once(t.Context(), "_http._tcp.app.test"); err != nil || len(a.Targets) != 1 || a.Targets[0] != want || a.TTL != 9*time.Second {
 		t.Errorf("services: %+v, %v", a, err)
 	}
-	if a, err := r.Lookup(t.Context(), "near"); err != nil || len(a.Targets) != 1 || a.Targets[0].Addr.String() != "10.0.3.1" {
-		t.Errorf("the hosts file: %+v, %v", a, err)
-	}
-	if _, err := r.Lookup(t.Context(), "none.test"); !errors.Is(err, discovery.ErrNone) {
+	if _, err := r.once(t.Context(), "none.test"); !errors.Is(err, discovery.ErrNone) {
 		t.Errorf("no such name: %v", err)
 	}
-	if _, err := r.Lookup(t.Context(), "broken.test"); err == nil || errors.Is(err, discovery.ErrNone) {
+	if _, err := r.once(t.Context(), "broken.test"); err == nil || errors.Is(err, discovery.ErrNone) {
 		t.Errorf("a server that fails: %v", err)
 	}
-	if _, err := r.Lookup(t.Context(), "half.test"); err == nil || errors.Is(err, discovery.ErrNone) {
+	if _, err := r.once(t.Context(), "half.test"); err == nil || errors.Is(err, discovery.ErrNone) {
 		t.Errorf("a server that fails for A, and knows no AAAA: %v", err)
 	}
-	if a, err := r.Lookup(t.Context(), "six.test"); err != nil || len(a.Targets) != 1 || !a.No4 || a.No6 {
+	if a, err := r.once(t.Context(), "six.test"); err != nil || len(a.Targets) != 1 || !a.No4 || a.No6 {
 		t.Errorf("a server that fails for A, and knows an AAAA: %+v, %v", a, err)
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := r.Lookup(ended, "one.test"); err == nil {
+	if _, err := r.once(ended, "one.test"); err == nil {
 		t.Error("it goes on after its context has ended")
 	}
 }
@@ -136,8 +139,9 @@ func TestSRVPrioritiesAndWeights(t *testing.T) {
 			w.WriteMsg(a)
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-		a, err := Resolver{Hosts: os.DevNull, Servers: []string{at}}.Lookup(ctx, "_http._tcp.app.test")
+		a, err := Resolver{Servers: []string{at}}.once(ctx, "_http._tcp.app.test")
 		cancel()
+		slices.SortFunc(a.Targets, func(x, y discovery.Target) int { return int(x.Port) - int(y.Port) })
 		var got []string
 		for _, one := range a.Targets {
 			got = append(got, fmt.Sprintf("%d:%d%s", one.Port, one.Weight, map[bool]string{true: ":backup"}[one.Backup]))
