@@ -38,12 +38,21 @@ const (
 	maxAnswer       = 32 << 20 // bytes
 )
 
+// By default Consul allows an address 200 connections (http_max_conns_per_client), which other programs of this host
+// share. With HTTP/1.1, each query that it holds takes one. So the services beyond maxHeld are polled.
+const (
+	maxHeld      = 150
+	maxConns     = maxHeld + 10
+	pollInterval = 2 * time.Second
+)
+
 // Catalog asks one Consul agent or server.
 type Catalog struct {
 	// LookupHost finds the addresses of an instance that is registered with a host name. Set it before the first watch.
 	LookupHost func(ctx context.Context, host string) (discovery.Answer, error)
 
 	config func() settings.Consul // read for each query
+	held   chan struct{}          // has an item for each connection on which Consul holds a query
 
 	mu     sync.Mutex // protects what follows
 	client *http.Client
@@ -55,7 +64,7 @@ type Catalog struct {
 
 // New returns a Catalog that has not sent any query. Each query uses the current result of config.
 func New(config func() settings.Consul) *Catalog {
-	return &Catalog{config: config, errs: map[*watch]string{}}
+	return &Catalog{config: config, held: make(chan struct{}, maxHeld), errs: map[*watch]string{}}
 }
 
 // http returns a client that trusts the authorities in cfg, or else those of the system.
@@ -70,14 +79,17 @@ func (c *Catalog) http(cfg settings.Consul) *http.Client {
 	if c.client != nil && bytes.Equal(cas, c.cas) && system == c.system {
 		return c.client
 	}
-	t := &http.Transport{MaxIdleConnsPerHost: 4, IdleConnTimeout: 2 * wait}
+	if c.client != nil {
+		c.client.CloseIdleConnections()
+	}
+	t := &http.Transport{MaxConnsPerHost: maxConns, MaxIdleConnsPerHost: maxConns, IdleConnTimeout: responseTimeout, ForceAttemptHTTP2: true}
+	t.HTTP2 = &http.HTTP2Config{SendPingTimeout: responseTimeout} // a dead connection would otherwise keep getting all queries
 	if len(cas) > 0 {
 		pool := x509.NewCertPool()
 		pool.AppendCertsFromPEM(cas) // the configuration has checked them
 		t.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
 	} else {
 		t.TLSClientConfig = &tls.Config{RootCAs: system}
-		t.ForceAttemptHTTP2 = true
 	}
 	// A redirect would take the token elsewhere.
 	c.client = &http.Client{Transport: t, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
@@ -118,6 +130,8 @@ type watch struct {
 	index uint64                  // of the last answer; 0: Consul answers at once
 	hosts map[string][]netip.Addr // of the host names in the last answer
 	ttl   time.Duration           // the shortest time to live of these; 0: there are none
+
+	multiplexed bool // the last answer came by HTTP/2, where a query needs no connection of its own
 }
 
 // listing is an answer of Consul.
@@ -125,6 +139,7 @@ type listing struct {
 	entries  []entry // the healthy instances
 	index    uint64
 	filtered bool // the token may not read all instances
+	http2    bool
 }
 
 // entry is a healthy instance. Its Target has no address yet.
@@ -136,7 +151,7 @@ type entry struct {
 // next returns the backends: at once in the first call, later when something has changed, or after about a minute.
 func (w *watch) next(ctx context.Context) (discovery.Answer, error) {
 	cfg := w.config()
-	l, err := w.query(ctx, cfg, w.name, w.index, cmp.Or(w.ttl, wait))
+	l, pause, err := w.await(ctx, cfg)
 	var (
 		targets    []discovery.Target
 		incomplete error
@@ -171,7 +186,24 @@ func (w *watch) next(ctx context.Context) (discovery.Answer, error) {
 	if len(targets) == 0 && cfg.Token == "" { // without a token, Consul does not say that it hides instances
 		err = fmt.Errorf("%w; if Consul uses ACLs, set [consul] token_file", discovery.ErrNone)
 	}
-	return discovery.Answer{Targets: targets, TTL: discovery.MinTTL}, err // the next query waits for changes, so it may start soon
+	return discovery.Answer{Targets: targets, TTL: pause}, err
+}
+
+// await lets Consul hold a query, if a connection is free for that. Otherwise it asks for an answer at once. It also
+// returns the pause before the next query.
+func (w *watch) await(ctx context.Context, cfg settings.Consul) (l listing, pause time.Duration, err error) {
+	index, hold, pause := w.index, cmp.Or(w.ttl, wait), discovery.MinTTL
+	if index != 0 && !w.multiplexed {
+		select {
+		case w.held <- struct{}{}:
+			defer func() { <-w.held }()
+		default:
+			index, pause = 0, pollInterval
+		}
+	}
+	l, err = w.query(ctx, cfg, w.name, index, hold)
+	w.multiplexed = l.http2
+	return l, pause, err
 }
 
 // resolve returns the addresses of instances, and the first error of a lookup. A host name keeps its addresses while
@@ -247,6 +279,7 @@ func (c *Catalog) query(ctx context.Context, cfg settings.Consul, name string, i
 	l.index, _ = strconv.ParseUint(resp.Header.Get("X-Consul-Index"), 10, 64)
 	l.index = max(l.index, 1) // Consul answers a query with index 0 at once, which would make a busy loop
 	l.filtered = resp.Header.Get("X-Consul-Results-Filtered-By-ACLs") == "true"
+	l.http2 = resp.ProtoMajor == 2
 	l.entries, err = parse(body)
 	return l, err
 }

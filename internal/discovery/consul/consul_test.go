@@ -2,16 +2,24 @@ package consul
 
 import (
 	"context"
+	"encoding/pem"
 	"fmt"
+	"io"
+	"log"
+	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/discovery"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // instance returns one entry of an answer: the fields that are read, and a few more.
@@ -131,6 +139,56 @@ func TestAQuestionIsAnsweredWhenThereIsSomethingNew(t *testing.T) {
 	}
 	if s := c.Status(); s.Answers != 2 || s.Error != "" {
 		t.Errorf("%+v", s)
+	}
+}
+
+func TestMoreServicesThanConsulAllowsConnectionsAreFollowed(t *testing.T) {
+	t.Parallel()
+	const services, allowed = 300, 200
+	for _, http2 := range []bool{false, true} {
+		fake := &catalog{index: 7, body: "[" + instance("10.0.0.1", 3000, 1, 1) + "]", changed: make(chan struct{})}
+		var conns, held atomic.Int32
+		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.FormValue("index") == "7" {
+				held.Add(1)
+			}
+			fake.ServeHTTP(w, r)
+		}))
+		server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+			if state == http.StateNew && conns.Add(1) == allowed+1 {
+				t.Errorf("HTTP/2 %v: more than %d connections", http2, allowed)
+			} else if state == http.StateClosed {
+				conns.Add(-1)
+			}
+		}
+		server.Config.ErrorLog = log.New(io.Discard, "", 0)
+		cfg, wantHeld := settings.Consul{}, int32(maxHeld)
+		if server.EnableHTTP2 = http2; http2 {
+			server.StartTLS()
+			cfg.CAs, wantHeld = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), services
+		} else {
+			server.Start()
+		}
+		t.Cleanup(server.Close)
+		cfg.Address = server.URL
+		w := discovery.NewWatcher(map[string]discovery.Source{"": New(func() settings.Consul { return cfg })}, func() {}, slog.New(slog.DiscardHandler))
+		t.Cleanup(w.Close)
+		names := map[string]bool{}
+		for i := range services {
+			names[fmt.Sprint("consul:web", i)] = true
+		}
+		w.Set(names)
+		allAt := func(addr string) bool {
+			for name := range names {
+				if targets := w.Name(name).Targets; len(targets) != 1 || targets[0].Addr.String() != addr {
+					return false
+				}
+			}
+			return true
+		}
+		testenv.Until(t, "all services are known, and Consul holds queries", func() bool { return allAt("10.0.0.1") && held.Load() >= wantHeld })
+		fake.set("[" + instance("10.0.0.2", 3000, 1, 1) + "]")
+		testenv.Until(t, "all services have changed", func() bool { return allAt("10.0.0.2") })
 	}
 }
 
