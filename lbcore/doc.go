@@ -94,8 +94,8 @@
 //     that the message is whole, this is an orderly end. A body that ends with the backend's connection counts
 //     as cut off then (RFC 9112, 9.8).
 //   - Trailers of a response are passed on, and those of a request to a backend that speaks HTTP/2. They are dropped
-//     if the message has a Content-Length, or the client speaks HTTP/1.0. A body that ends with the backend's
-//     connection is framed as chunked for HTTP/1.1 clients.
+//     if the client speaks HTTP/1.0, or if it speaks HTTP/1.1 and the response has a Content-Length. A body that ends
+//     with the backend's connection is framed as chunked for HTTP/1.1 clients.
 package lbcore
 
 // The rest of this file is for those who change the package.

@@ -337,6 +337,7 @@ func (u *upstream) writeStream(buf []byte) (n int, ok bool) {
 		return 0, false
 	}
 	c.conn.conn.Out = u.w.growOut(c.conn.conn.Out, len(buf))
+	u.x.toBackend.passEnd(c.s) // each attempt has a new stream
 	n, ok = c.s.Write(buf)
 	if n < len(buf) {
 		u.writable = false

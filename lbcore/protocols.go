@@ -117,7 +117,7 @@ type HTTP2Counters struct {
 	Connections uint64 // that speak HTTP/2
 	Current     int64  // current: those of them that are open
 	Streams     uint64 // opened
-	Refused     uint64 // of these, refused because of MaxStreams
+	Refused     uint64 // of these, refused because of MaxStreams, or of too many early cancels
 	ResetsIn    uint64 // streams that clients have reset
 	ResetsOut   uint64 // streams that we have reset
 	Leaves      uint64 // connections whose client was asked to leave (GOAWAY): by a drain, or because the frontend was left out

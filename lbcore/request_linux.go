@@ -51,6 +51,7 @@ func (x *exchange) forward(buf []byte, n int) {
 		if pool.cfg.http2() {
 			x.trailers, x.grpc = true, bytes.HasPrefix(r.Get("content-type"), grpcType)
 			x.toBackend.body.KeepTrailers()
+			x.expectRequestTrailers()
 		}
 		x.key = x.hashKey(pool)
 	}
@@ -246,6 +247,9 @@ func (x *exchange) readBody() bool {
 		x.countInvalid(err)
 		x.fail(err.Status)
 		return true
+	}
+	if s := x.up.stream; s != nil && x.toBackend.passEnd(s.s) {
+		s.conn.wake()
 	}
 	k := 0
 	if x.up.writable && len(out) > 0 {

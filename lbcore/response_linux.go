@@ -154,6 +154,9 @@ func (x *exchange) forwardResponse(data []byte) {
 	if len(data) > 0 {
 		x.up.noReuse = true // these bytes answer no request
 	}
+	if s := x.c.via.stream; s != nil {
+		x.toClient.passEnd(s.s)
+	}
 	x.deliver(out) // out may lie in x.rin
 	x.w.put(x.partialHead)
 	x.partialHead = nil
@@ -197,7 +200,7 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 	if final && !x.toBackend.done {
 		x.keepAlive = false // the rest of the request would have to be read and dropped
 	}
-	r := http1.ResponseOptions{Minor: x.minor, KeepAlive: x.keepAlive, Date: x.w.httpDate(), Trailers: true}
+	r := http1.ResponseOptions{Minor: x.minor, KeepAlive: x.keepAlive, Date: x.w.httpDate(), Trailers: true, Stream: x.betweenStreams()}
 	body := p.Body
 	if final {
 		r.Lines = x.filterResponse()
@@ -232,6 +235,7 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 		x.toClient.framing = framing.Kind
 		x.toClient.body.Reset(body, 0, true)
 		x.toClient.body.KeepTrailers()
+		x.expectResponseTrailers(body)
 		if framing.Kind == http1.UntilClose {
 			x.keepAlive = false
 			x.c.guard()

@@ -95,7 +95,7 @@ var http2Families = []family{
 		eachHTTP2(func(h *status.HTTP2, add func(float64, ...string), name string) { add(float64(h.Streams), name) }),
 	},
 	{
-		"tandem_http2_resets_total", counter, "Streams that were given up before their end: client (by the client), refused (beyond max_concurrent_streams), own (malformed, cut off by the backend, or answered before the request's end).", labels("frontend", "reason"),
+		"tandem_http2_resets_total", counter, "Streams that were given up before their end: client (by the client), refused (beyond max_concurrent_streams, or after too many early cancels), own (malformed, cut off by the backend, or answered before the request's end).", labels("frontend", "reason"),
 		eachHTTP2(func(h *status.HTTP2, add func(float64, ...string), name string) { eachKey(h.Resets, add, name) }),
 	},
 	{

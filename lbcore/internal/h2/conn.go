@@ -121,7 +121,7 @@ type Conn struct {
 	text     []byte            // room for the head that is being made
 	interned map[string]string // names and values that were sent lately, so that each string is made only once
 
-	resetBudget, frameBudget budget
+	cancelBudget, refusalBudget, errorBudget, frameBudget budget
 }
 
 // peerSettings are the peer's (6.5.2).
@@ -134,7 +134,7 @@ type peerSettings struct {
 // Stats count what happened on a connection.
 type Stats struct {
 	Streams uint64 // opened, by either side
-	Refused uint64 // beyond MaxStreams
+	Refused uint64 // beyond MaxStreams, or while the client cancels too much
 	// ResetsIn were sent by the peer, ResetsOut by us.
 	ResetsIn, ResetsOut uint64
 }
@@ -152,8 +152,10 @@ func New(cfg Config) *Conn {
 		recvWindow: int64(cfg.ConnWindow),
 		peer:       peerSettings{window: initialWindow, frame: maxFrame, streams: 100},
 
-		resetBudget: budget{tokens: resetBurst, burst: resetBurst, rate: resetRate},
-		frameBudget: budget{tokens: frameBurst, burst: frameBurst, rate: frameRate},
+		cancelBudget:  fullBudget(cancelBurst, cancelRate),
+		refusalBudget: fullBudget(refusalBurst, refusalRate),
+		errorBudget:   fullBudget(errorBurst, errorRate),
+		frameBudget:   fullBudget(frameBurst, frameRate),
 	}
 	c.fr = http2.NewFramer((*output)(c), &c.in)
 	c.fr.SetReuseFrames()
@@ -497,69 +499,6 @@ func (c *Conn) forget(s *Stream) {
 		c.waiting = slices.DeleteFunc(c.waiting, func(o *Stream) bool { return o == s })
 		s.queued = false
 	}
-}
-
-// A peer can cause work at little cost to itself. Such work is paid from two budgets per connection, which
-// refill with time. A peer that has spent one is disconnected with ENHANCE_YOUR_CALM (RFC 9113, 10.5). Others
-// do the same: nghttp2 has such a budget for resets, of 1000 and 33 a second; Envoy counts WINDOW_UPDATE and
-// PRIORITY against frames that carry something.
-//
-// Resets: this budget pays for each stream that its client resets before it was answered (rapid reset,
-// CVE-2023-44487), that is refused, or in which the client breaks the rules. A browser that leaves a page
-// resets a hundred streams at once.
-//
-// Frames: this budget pays for each frame that carries nothing: PING, SETTINGS, PRIORITY, WINDOW_UPDATE, empty
-// DATA, unknown ones (CVE-2019-9511 to 9518). Each frame of DATA or HEADERS, in either direction, refills it a
-// little, since a peer that moves bodies sends many window updates.
-//
-// There are two more limits. A header block has bounds on its bytes and frames (CVE-2024-27316 and others, see
-// headers.go). And we read nothing from a peer while more than 64 KiB wait for it.
-const (
-	resetBurst = 500
-	resetRate  = 50 // a second
-	frameBurst = 2000
-	frameRate  = 100 // a second
-	frameGain  = 8   // for each frame that carries something
-)
-
-// budget is a token bucket.
-type budget struct {
-	tokens, burst, rate int64
-	since               time.Duration
-}
-
-// take spends one and reports whether there was one.
-func (b *budget) take(now time.Duration) bool {
-	if gained := int64((now - b.since) * time.Duration(b.rate) / time.Second); gained > 0 {
-		b.since = now
-		b.earn(gained)
-	}
-	b.tokens--
-	return b.tokens >= 0
-}
-
-func (b *budget) earn(n int64) { b.tokens = min(b.tokens+n, b.burst) }
-
-// spend pays for a frame that carries nothing.
-func (c *Conn) spend() *Error {
-	if !c.frameBudget.take(c.now) {
-		return c.flood("frames", "too many empty or control frames")
-	}
-	return nil
-}
-
-// spendReset pays for a stream that came to nothing.
-func (c *Conn) spendReset() *Error {
-	if !c.resetBudget.take(c.now) {
-		return c.flood("resets", "too many reset or refused streams")
-	}
-	return nil
-}
-
-func (c *Conn) flood(kind, reason string) *Error {
-	err := c.fail(http2.ErrCodeEnhanceYourCalm, reason)
-	err.Flood = kind
-	return err
 }
 
 // shutdownPing marks the PING that goes with the first GOAWAY. Its response shows that the peer has read the GOAWAY.

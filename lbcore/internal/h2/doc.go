@@ -10,7 +10,8 @@
 // returns the peer's message as HTTP/1.1 text, with a chunked body if there was no Content-Length.
 // [Stream.Write] takes our message in the same form, as far as the peer's windows and the room in [Conn.Out]
 // allow; [Conn.Writable] tells which stream may go on. The owner must send the bytes in Conn.Out. The side that
-// connects makes streams by [Conn.Open].
+// connects makes streams by [Conn.Open]. HTTP/1.1 has no trailers after a body with a length, so these take
+// [Stream.KeepTrailers] and [Stream.EndWith].
 //
 // # Promises
 //
@@ -23,7 +24,7 @@
 //   - Windows grow with the distance (window.go), and urgent responses overtake others (priority.go, pace.go).
 //   - A header block is decoded as it comes, and never yields more than the limits allow.
 //   - Fields with secrets are never put into the shared table of the other side (RFC 7541, 7.1.3).
-//   - A peer that causes too much work is disconnected: see budget.
+//   - A peer that causes too much work is held back or disconnected (budget.go).
 //
 // # Not here
 //

@@ -138,8 +138,11 @@ func (c *Conn) open(b *block) (*Stream, *Error) {
 		c.Stats.Refused++
 		return c.streamError(b.id, http2.ErrCodeRefusedStream)
 	}
+	if c.cancelsTooMuch() {
+		return nil, c.refuse(b.id)
+	}
 	s := c.newStream(b.id)
-	s.gotHead = true
+	s.gotHead, s.opened = true, c.now
 	s.urgency = urgencyOf(b.fields)
 	if b.large {
 		s.TooLarge, s.recvEnded = true, b.ended

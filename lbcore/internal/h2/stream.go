@@ -23,8 +23,9 @@ type Stream struct {
 	// TooLarge says that a request's fields are beyond the limit. There is nothing to read then.
 	TooLarge bool
 
-	c  *Conn
-	id uint32
+	c      *Conn
+	id     uint32
+	opened time.Duration // when the client opened it
 
 	src      inbound // the peer's message
 	headOnly bool    // the request is HEAD
@@ -54,6 +55,8 @@ type Stream struct {
 	req      http1.Request
 	resp     http1.Response
 	body     http1.BodyReader
+	held     bool   // its end waits for EndWith
+	trailers []byte // from EndWith
 }
 
 func (c *Conn) newStream(id uint32) *Stream {
@@ -240,12 +243,12 @@ func (c *Conn) reset(f *http2.RSTStreamFrame) (*Stream, *Error) {
 	c.Stats.ResetsIn++
 	s.wasReset, s.code = true, f.ErrCode
 	s.refused = f.ErrCode == http2.ErrCodeRefusedStream
+	if c.cfg.Server {
+		c.spendCancel(s)
+	}
 	left := s.closeCalled
 	if s.close(); left {
 		s = nil
-	}
-	if c.cfg.Server {
-		return s, c.spendReset()
 	}
 	return s, nil
 }
@@ -261,7 +264,7 @@ func (c *Conn) streamError(id uint32, code http2.ErrCode) (*Stream, *Error) {
 			s = nil
 		}
 	}
-	return s, c.spendReset()
+	return s, c.spendError()
 }
 
 func (c *Conn) sendReset(id uint32, code http2.ErrCode) {
@@ -332,14 +335,15 @@ type message struct {
 // inbound holds a message of the peer, to be read as HTTP/1.1 text.
 type inbound struct {
 	kept    []byte // memory for the first head
-	head    []byte // text that waits: the head, or the end of a chunked body
+	head    []byte // text that waits: the head, or the end of the body
 	body    queue
 	chunked bool
+	trailed bool  // see Stream.KeepTrailers
 	left    int64 // of a body with a length, still to come; -1 without
 	ended   bool  // the peer's message is complete
 	begun   bool
 	tail    []byte // trailers, as field lines
-	closed  bool   // the end of a chunked body is in head
+	closed  bool   // the end of the body is in head
 }
 
 // chunkFrame is the room for the framing of a chunk.
@@ -391,8 +395,11 @@ func (s *inbound) complete() bool { return s.begun && (s.ended || !s.chunked && 
 
 // pending reports whether there is something to read.
 func (s *inbound) pending() bool {
-	return len(s.head) > 0 || s.unread() > 0 || s.chunked && s.ended && !s.closed
+	return len(s.head) > 0 || s.unread() > 0 || s.endIsDue()
 }
+
+// endIsDue reports whether the message has ended, and its text has yet to say so.
+func (s *inbound) endIsDue() bool { return (s.chunked || s.trailed) && s.ended && !s.closed }
 
 // read fills buf with text. body is how many of its bytes belong to the peer's body.
 func (s *inbound) read(buf []byte) (n, body int) {
@@ -410,11 +417,11 @@ func (s *inbound) read(buf []byte) (n, body int) {
 		if b > 0 {
 			continue
 		}
-		if s.unread() > 0 || !s.chunked || !s.ended || s.closed {
+		if s.unread() > 0 || !s.endIsDue() {
 			return n, body
 		}
 		s.closed = true
-		s.head = appendEnd(nil, s.tail)
+		s.head = s.appendEnd(s.kept[:0])
 	}
 }
 
@@ -448,11 +455,31 @@ func (s *inbound) drop() int {
 	return n
 }
 
-// appendEnd appends the end of a chunked body.
-func appendEnd(dst, trailers []byte) []byte {
-	dst = append(dst, "0\r\n"...)
-	dst = append(dst, trailers...)
+// appendEnd appends the end of the body, with the trailers.
+func (s *inbound) appendEnd(dst []byte) []byte {
+	if s.chunked {
+		dst = append(dst, "0\r\n"...)
+	}
+	dst = append(dst, s.tail...)
 	return append(dst, "\r\n"...)
+}
+
+// KeepTrailers is for a message of the peer that has a length, whose text would end with the body. It makes Read go on with
+// the trailers and an empty line, as [http1.BodyReader.ExpectTrailers] wants them. If the message has already ended without
+// trailers, KeepTrailers changes nothing and returns false.
+func (s *Stream) KeepTrailers() bool {
+	s.src.trailed = !s.src.ended || len(s.src.tail) > 0
+	return s.src.trailed
+}
+
+// HoldEnd is for a message of ours that has a length. It keeps the stream open after the body, until EndWith is called.
+func (s *Stream) HoldEnd() { s.held = true }
+
+// EndWith gives a message of ours that has a length its trailers, as field lines. There may be none. They are sent
+// after the body, which need not have been written yet.
+func (s *Stream) EndWith(trailers []byte) {
+	s.held, s.trailers = false, trailers
+	s.endIfWhole()
 }
 
 // Read fills buf with the peer's message as HTTP/1.1 text. 0 means that nothing has come, or that the message
@@ -530,7 +557,7 @@ func (s *Stream) writeHead(p []byte) (n int, ok bool) {
 		s.assignID()
 	}
 	s.headSent = final
-	ends := final && (body.Kind == http1.None || body.Kind == http1.Length && body.Length == 0)
+	ends := final && (body.Kind == http1.None || body.Kind == http1.Length && body.Length == 0 && s.endsWithBody())
 	c.writeBlock(s.id, ends)
 	if !final {
 		return n, true
@@ -540,6 +567,8 @@ func (s *Stream) writeHead(p []byte) (n int, ok bool) {
 	s.body.KeepTrailers()
 	if ends {
 		s.finishSending()
+	} else {
+		s.endIfWhole()
 	}
 	return n, true
 }
@@ -642,7 +671,7 @@ func (s *Stream) writeBody(p []byte) (n int, ok bool) {
 		if k == 0 {
 			return n, true
 		}
-		ends := raw == int64(k) && s.lengthKnown()
+		ends := raw == int64(k) && s.lengthKnown() && s.endsWithBody()
 		s.writeData(p[n:n+k], ends)
 		b.Advance(int64(k))
 		n += k
@@ -651,12 +680,12 @@ func (s *Stream) writeBody(p []byte) (n int, ok bool) {
 			return n, true
 		}
 	}
-	if !b.Done() {
-		return n, true
-	}
-	s.writeEnd()
+	s.endIfWhole()
 	return n, true
 }
+
+// endsWithBody reports whether nothing follows a body with a length.
+func (s *Stream) endsWithBody() bool { return !s.held && len(s.trailers) == 0 }
 
 // lengthKnown reports whether the body's last byte can be known as such.
 func (s *Stream) lengthKnown() bool {
@@ -666,10 +695,17 @@ func (s *Stream) lengthKnown() bool {
 	return s.req.Body.Kind == http1.Length
 }
 
-// writeEnd ends a chunked body. It needs no window. It does not wait for room either, since each stream has
-// only one end.
-func (s *Stream) writeEnd() {
-	if trailers := s.body.Trailers(); len(trailers) > 0 {
+// endIfWhole sends the trailers, or an empty frame, if only the end of our message is missing. That needs no window.
+// It does not wait for room either, since each stream has only one end.
+func (s *Stream) endIfWhole() {
+	if !s.started || !s.body.Done() || s.held || s.sendEnded || s.closed {
+		return
+	}
+	trailers := s.trailers
+	if !s.lengthKnown() {
+		trailers = s.body.Trailers()
+	}
+	if len(trailers) > 0 {
 		s.c.encBuf.Reset()
 		http1.EachField(trailers, s.c.passField)
 		s.c.writeBlock(s.id, true)

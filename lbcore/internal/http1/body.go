@@ -160,9 +160,10 @@ type Body struct {
 
 // A BodyReader finds the content in the bytes of a body. The zero value has no body. It keeps no bytes.
 type BodyReader struct {
-	kind  BodyKind
-	chunk chunkReader
-	left  int64 // content bytes to come: of a Length body, or of the chunk
+	kind    BodyKind
+	trailed bool // see ExpectTrailers
+	chunk   chunkReader
+	left    int64 // content bytes to come: of a Length body, or of the chunk
 }
 
 // Reset makes b ready for a new body. limit bounds the content of a chunked body, in bytes (413 beyond); 0
@@ -179,10 +180,10 @@ func (b *BodyReader) Reset(body Body, limit int64, response bool) {
 // body has been consumed: at once for an empty body, and never for UntilClose. n never goes beyond the body.
 // Content before an error is delivered first. After an error, b must be Reset.
 func (b *BodyReader) Next(in []byte) (data []byte, n int, done bool, err *Error) {
-	switch b.kind {
-	case Chunked:
+	switch {
+	case b.kind == Chunked || b.trailed:
 		return b.nextChunked(in)
-	case UntilClose:
+	case b.kind == UntilClose:
 		return in, len(in), false, nil
 	}
 	n = int(min(int64(len(in)), b.left))
@@ -235,7 +236,7 @@ func (b *BodyReader) EOF() *Error {
 
 // Done reports whether the body has been read to its end.
 func (b *BodyReader) Done() bool {
-	if b.kind == Chunked {
+	if b.kind == Chunked || b.trailed {
 		return b.chunk.state == chunkDone
 	}
 	return b.left == 0
@@ -470,6 +471,13 @@ const notInTrailers = hopByHop | rewritten | forwarded
 // KeepTrailers is to be called after Reset. It keeps the trailer fields of a chunked body for AppendEnd, except
 // for those that are not allowed there. They are at most 8 KiB.
 func (b *BodyReader) KeepTrailers() { b.chunk.keep = true }
+
+// ExpectTrailers is to be called after Reset, for a body with a length. It says that a trailer section and an empty line
+// follow the content. HTTP/1.1 has no such message: package h2 makes it of one that came by HTTP/2.
+func (b *BodyReader) ExpectTrailers() { b.trailed, b.chunk.state = true, trailerStart }
+
+// ExpectsTrailers reports whether ExpectTrailers was called.
+func (b *BodyReader) ExpectsTrailers() bool { return b.trailed }
 
 // Trailers returns the field lines that were kept, once Done is true: each name, colon, value, CRLF. They are
 // valid until Reset.

@@ -12,6 +12,7 @@ type ResponseOptions struct {
 	Date      []byte  // IMF-fixdate to add where the backend gave no Date (RFC 9110, 6.6.1); empty: none is added
 	Via       []byte  // our pseudonym, appended as in Forward; empty: left out
 	Trailers  bool    // Trailer is sent on if the body is chunked, so that its trailers can be
+	Stream    bool    // the client's stream can carry trailers after any body, so Trailers applies to each
 	Set       *Fields // fields to set in the final response; nil: none
 	Lines     []byte  // field lines, each with its CRLF, that the final response gains; empty: none
 }
@@ -46,7 +47,7 @@ func AppendResponse(dst []byte, r *Response, p *ResponseOptions) []byte {
 		p.Set.replaces(&r.head)
 	}
 	drop := hopByHop | 1<<fieldContentLength
-	if p.Trailers && p.Framing(r).Kind == Chunked {
+	if p.Trailers && (p.Stream || p.Framing(r).Kind == Chunked) {
 		drop &^= 1 << fieldTrailer
 	}
 	dst = r.appendFields(dst, drop)
