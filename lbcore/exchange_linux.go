@@ -133,6 +133,16 @@ func (x *exchange) pump() bool {
 	return more
 }
 
+// acknowledge lets a peer without TCP_NODELAY send the rest of its message at once. For streams, their connection does that.
+func (x *exchange) acknowledge() {
+	if c := x.c; !x.toBackend.done && c.via.stream == nil {
+		x.w.Acknowledge(int(c.fd))
+	}
+	if u := x.up; u != nil && !x.toClient.done && !u.connecting && u.stream == nil {
+		x.w.Acknowledge(int(u.fd))
+	}
+}
+
 // clientPending and upstreamPending say that something waits for the client, or for the
 // backend.
 func (x *exchange) clientPending() bool {
@@ -158,8 +168,9 @@ func (x *exchange) flush() bool {
 	return x.toClient.advance(x.w, x.c.write(x.toClient.unwritten(), x.toClient.done && !x.keepAlive))
 }
 
-// arm sets the timers for whatever the exchange waits for now.
+// arm sets the timers for whatever the exchange waits for now, and acknowledges what has come of it.
 func (x *exchange) arm() {
+	x.acknowledge()
 	c, u, now := x.c, x.up, x.w.Now()
 	open := x.grpc && !x.toBackend.done // either side may speak next
 	forClient := x.clientPending() || !open && u != nil && !u.connecting && !x.toBackend.done && !x.upstreamWriteClosed && !x.upstreamPending()

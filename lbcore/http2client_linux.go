@@ -124,6 +124,8 @@ func (h *h2session) pump() bool {
 		return false
 	case h.readClosed || len(h.streams) == 0 && h.conn.Finished():
 		return h.finish()
+	case !more && c.via.h3 == nil && (len(h.in) > 0 || !h.conn.MessageEnded()): // a client without TCP_NODELAY may be holding the rest back
+		c.w.Acknowledge(int(c.fd))
 	}
 	return more || len(h.ready) > 0
 }

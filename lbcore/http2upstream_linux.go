@@ -114,6 +114,8 @@ func (t *h2UpstreamConn) pump() {
 		t.u.close()
 	case more:
 		t.wake()
+	case len(t.in) > 0 || !t.conn.MessageEnded(): // a backend without TCP_NODELAY may be holding the rest back
+		t.u.w.Acknowledge(int(t.u.fd))
 	}
 }
 

@@ -336,8 +336,11 @@ func (s *tlsConn) receive(buf []byte) (n int, err error) {
 			err = unix.ECONNRESET
 		}
 	}
-	if n > 0 && !errors.Is(err, errWouldBlock) {
+	switch blocks := errors.Is(err, errWouldBlock); {
+	case n > 0 && !blocks:
 		s.drained, err = false, nil
+	case n == 0 && blocks: // a session ticket or a part of a record has come, which gets no answer
+		s.w.Acknowledge(int(s.fd))
 	}
 	return n, err
 }
@@ -427,11 +430,12 @@ const maxHandshakes = 1000
 // key, and must not hold up a loop. The loop waits for events, and wakes the goroutine. The descriptor stays
 // open until the handshake is over.
 type handshake struct {
-	s       *tlsConn
-	first   []byte        // bytes that the loop has already read
-	wake    chan struct{} // one place: something happened to the descriptor
-	aborted atomic.Bool
-	tail    handshakeTail
+	s          *tlsConn
+	first      []byte        // bytes that the loop has already read
+	wake       chan struct{} // one place: something happened to the descriptor
+	aborted    atomic.Bool
+	tail       handshakeTail
+	unanswered bool // the peer has sent bytes since the last write
 }
 
 // startHandshake does the handshake of s beside the loop, then calls done on it.
@@ -452,6 +456,7 @@ func (w *worker) startHandshake(s *tlsConn, first []byte, done func(error)) {
 		defer w.handshakeGroup.Done()
 		growStack()
 		err := h.tail.explain(s.conn.HandshakeContext(context.Background()))
+		h.acknowledge()
 		w.Post(func() {
 			delete(w.activeHandshakes, h)
 			s.handshake = nil
@@ -483,6 +488,14 @@ func (h *handshake) abort() {
 	h.signal()
 }
 
+// acknowledge lets a peer without TCP_NODELAY go on at once, with the rest of its messages or with its first data.
+func (h *handshake) acknowledge() {
+	if h.unanswered {
+		h.unanswered = false
+		loop.Acknowledge(int(h.s.fd))
+	}
+}
+
 func (h *handshake) read(p []byte) (int, error) {
 	if n := copy(p, h.first); n > 0 {
 		if h.first = h.first[n:]; len(h.first) == 0 {
@@ -497,6 +510,7 @@ func (h *handshake) read(p []byte) (int, error) {
 		n, errno := loop.Receive(int(h.s.fd), p)
 		switch {
 		case errno == unix.EAGAIN:
+			h.acknowledge()
 			<-h.wake
 		case errno != 0:
 			return 0, errno
@@ -504,12 +518,14 @@ func (h *handshake) read(p []byte) (int, error) {
 			return 0, io.EOF
 		default:
 			h.tail.add(p[:n])
+			h.unanswered = true
 			return n, nil
 		}
 	}
 }
 
 func (h *handshake) write(p []byte) (int, error) {
+	h.unanswered = false
 	for n := 0; ; {
 		if h.aborted.Load() {
 			return n, errAborted

@@ -110,6 +110,7 @@ type Conn struct {
 
 	preface        int  // bytes of the client's preface that have come
 	gotSettings    bool // the peer's SETTINGS have come
+	messageEnded   bool // see MessageEnded
 	shuttingDown   bool // GOAWAY was sent: new streams are still served
 	goAwaySent     bool // GOAWAY with the last stream was sent
 	goAwayReceived bool // the peer has sent GOAWAY
@@ -198,6 +199,9 @@ func (c *Conn) GotSettings() bool { return c.gotSettings }
 // Unfinished reports whether a header block has begun but not ended.
 func (c *Conn) Unfinished() bool { return c.block.id != 0 }
 
+// MessageEnded reports whether the last frame was the end of a request or a response.
+func (c *Conn) MessageEnded() bool { return c.messageEnded && !c.Unfinished() }
+
 // Next takes the frame at the start of in. n is how many bytes it took. 0 means that it needs more bytes, at
 // most 16 KiB and a little. s is the stream that the frame has changed, or nil. After an error, the connection
 // is over.
@@ -220,6 +224,10 @@ func (c *Conn) Next(now time.Duration, in []byte) (n int, s *Stream, err *Error)
 	n = frameHeader + size
 	if len(in) < n {
 		return 0, nil, nil
+	}
+	kind, flags := http2.FrameType(in[3]), http2.Flags(in[4])
+	if kind != http2.FrameContinuation { // HEADERS has the flag at the same place as DATA
+		c.messageEnded = (kind == http2.FrameData || kind == http2.FrameHeaders) && flags.Has(http2.FlagDataEndStream)
 	}
 	c.in.Reset(in[:n])
 	f, ferr := c.fr.ReadFrame()

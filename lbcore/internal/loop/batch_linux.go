@@ -39,11 +39,12 @@ type batches struct {
 
 // socket is what the loop knows about a descriptor. The descriptor's number is its index.
 type socket struct {
-	registered bool      // it is registered
-	small      bool      // it had little to read the last time
-	guarded    bool      // see Loop.Guard
-	read       uint8     // 1 + its place in reads; 0: it has none
-	write      uint8     // the same in writes
+	registered bool  // it is registered
+	small      bool  // it had little to read the last time
+	guarded    bool  // see Loop.Guard
+	read       uint8 // 1 + its place in reads; 0: it has none
+	write      uint8 // the same in writes
+	ack        ackState
 	leftover   *leftover // what a round has left behind, which is rare
 }
 
@@ -189,6 +190,7 @@ func (l *Loop) Receive(fd int, buf []byte) (n int, errno syscall.Errno) {
 	s := l.batches.socket(fd)
 	if a := l.batches.held(s); a != nil {
 		n = copy(buf, a.data)
+		s.received(n)
 		if a.data = a.data[n:]; len(a.data) > 0 || n > 0 && a.errno != 0 {
 			return n, 0
 		}
@@ -198,6 +200,7 @@ func (l *Loop) Receive(fd int, buf []byte) (n int, errno syscall.Errno) {
 		}
 	}
 	k, errno := Receive(fd, buf[n:])
+	s.received(k)
 	s.small = s.registered && errno == 0 && 0 < k && n+k < pieceSize
 	if n > 0 && errno != 0 {
 		if errno != unix.EAGAIN {
@@ -221,6 +224,7 @@ func (l *Loop) Direct(fd int) { l.batches.socket(fd).small = false }
 func (l *Loop) Write(fd int, buf []byte) (n int, errno syscall.Errno) {
 	b := &l.batches
 	s := b.socket(fd)
+	s.ack = ackSent
 	collect := b.on && s.registered && len(buf) <= pieceSize
 	if collect && s.write != 0 {
 		if p := &b.writes[s.write-1]; len(p.data)+len(buf) <= pieceSize {
@@ -275,6 +279,7 @@ func (l *Loop) Drain(p *Pipe, fd int) (n int, errno syscall.Errno) {
 	if !l.Push(fd) {
 		return 0, unix.EAGAIN
 	}
+	l.batches.socket(fd).ack = ackSent
 	return p.Drain(fd)
 }
 
