@@ -15,7 +15,8 @@ import (
 //
 // A peer that has spent one of the other budgets is disconnected with ENHANCE_YOUR_CALM (RFC 9113, 10.5).
 //
-// Refusals: this budget pays for the streams that were refused for that reason. Only a flood spends it.
+// Refusals: this budget pays for the streams that were refused for that reason, or reset before they began. Only a
+// flood spends it.
 //
 // Errors: this budget pays for each stream that exceeds MaxStreams, or in which the peer breaks the rules.
 //
@@ -82,6 +83,11 @@ func (c *Conn) cancelsTooMuch() bool { return !c.cancelBudget.take(c.now, 0) }
 func (c *Conn) refuse(id uint32) *Error {
 	c.Stats.Refused++
 	c.sendReset(id, http2.ErrCodeRefusedStream)
+	return c.spendRefusal()
+}
+
+// spendRefusal pays for a reset that concerns no backend.
+func (c *Conn) spendRefusal() *Error {
 	if !c.refusalBudget.take(c.now, 1) {
 		return c.flood("resets", "too many reset streams")
 	}

@@ -67,3 +67,16 @@ func TestCancelledStreamsCauseBoundedWork(t *testing.T) {
 		}
 	}
 }
+
+// gRPC's C library gives a call its number before it sends the head, and may send the reset instead.
+func TestTheResetOfACallThatNeverBeganEndsNoOther(t *testing.T) {
+	p := newPair(t)
+	call := p.client.Open()
+	p.write(call, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+	_ = p.client.fr.WriteRSTStream(5, http2.ErrCodeCancel)
+	p.write(p.client.Open(), "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+	p.exchange()
+	if n := p.server.Streams(); n != 2 {
+		t.Errorf("%d streams are open, want 2", n)
+	}
+}

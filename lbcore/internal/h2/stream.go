@@ -162,7 +162,8 @@ func (c *Conn) data(f *http2.DataFrame) (*Stream, *Error) {
 		case c.wasReset(f.StreamID) || c.goAwaySent:
 			return nil, c.spend()
 		}
-		return c.streamError(f.StreamID, http2.ErrCodeStreamClosed)
+		c.sendReset(f.StreamID, http2.ErrCodeStreamClosed)
+		return nil, c.spendRefusal() // it may be one of more refused streams than are remembered
 	}
 	if s.recvWindow -= int64(size); s.recvWindow < 0 {
 		c.credit(size)
@@ -234,11 +235,16 @@ func (s *Stream) release() {
 // reset handles the peer's RST_STREAM.
 func (c *Conn) reset(f *http2.RSTStreamFrame) (*Stream, *Error) {
 	s := c.streams[f.StreamID]
-	if s == nil {
-		if c.idle(f.StreamID) {
-			return nil, c.fail(http2.ErrCodeProtocol, "RST_STREAM on a stream that is idle")
-		}
+	switch {
+	case s != nil:
+	case !c.idle(f.StreamID):
 		return nil, c.spend()
+	case c.cfg.Server && f.StreamID%2 == 1 && c.lastPeer > 0:
+		// RFC 9113, 6.4 forbids this. But gRPC's C library resets a call whose deadline passes before its head is
+		// sent, and the other calls of the connection must not pay for that.
+		return nil, c.spendRefusal()
+	default:
+		return nil, c.fail(http2.ErrCodeProtocol, "RST_STREAM on a stream that is idle")
 	}
 	c.Stats.ResetsIn++
 	s.wasReset, s.code = true, f.ErrCode
