@@ -39,7 +39,9 @@ func serverAt(t *testing.T, at string, answer dns.HandlerFunc) string {
 		<-started
 		t.Cleanup(func() { s.Shutdown() })
 	}
-	t.Cleanup(func() { silent.Delete(l.Addr().String()) })
+	for _, kind := range []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeSRV} { // an earlier server may have had this port
+		silent.Delete(silence{l.Addr().String(), kind})
+	}
 	return l.Addr().String()
 }
 

@@ -19,7 +19,7 @@ import (
 // start: then the next is asked as well.
 const (
 	headStart       = 400 * time.Millisecond
-	silentHeadStart = 20 * time.Millisecond // of a server that counts as silent
+	silentHeadStart = 50 * time.Millisecond // of a server that counts as silent
 	patience        = 2 * time.Second       // a server that takes longer counts as silent, until it answers in time
 	resendAfter     = time.Second           // a datagram is sent a second time
 	recheckTimeout  = time.Second           // for asking by TCP whether an answer was whole
@@ -28,8 +28,14 @@ const (
 
 var errSilent = errors.New("does not answer")
 
-// silent has the addresses of the servers that count as silent.
+// silent has a key for each silence that is known.
 var silent sync.Map
+
+// silence names a server, and a type of question. Some servers ignore only those for AAAA.
+type silence struct {
+	server string
+	kind   uint16
+}
 
 // stragglers limits the queries that go on after another server has answered, to learn whether theirs is silent.
 var stragglers = make(chan struct{}, 64)
@@ -74,7 +80,7 @@ func (t transport) ask(ctx context.Context, query *dns.Msg) (*dns.Msg, error) {
 	var running sync.WaitGroup
 	defer func() { go endQueries(&running, cancel) }()
 	came, replies := make(chan reply, len(t.servers)), make([]*reply, 0, len(t.servers))
-	next := time.NewTimer(0)
+	kind, next := query.Question[0].Qtype, time.NewTimer(0)
 	defer next.Stop()
 	for {
 		select {
@@ -94,12 +100,12 @@ func (t transport) ask(ctx context.Context, query *dns.Msg) (*dns.Msg, error) {
 					msg, err := t.askOne(queryCtx, t.servers[i], query)
 					came <- reply{i, msg, err}
 				})
-				if isSilent(t.servers[i]) {
+				if isSilent(t.servers[i], kind) {
 					next.Reset(silentHeadStart)
 				}
 			}
 		}
-		switch r := t.choose(replies); {
+		switch r := t.choose(replies, kind); {
 		case r == nil:
 		case r.err == nil && t.network == "udp" && mayBeCut(r.msg):
 			return recheck(ctx, t.servers[r.server], query, r.msg), nil
@@ -111,19 +117,19 @@ func (t transport) ask(ctx context.Context, query *dns.Msg) (*dns.Msg, error) {
 
 func answered(r *reply) bool { return r != nil && r.err == nil }
 
-func isSilent(server string) bool {
-	_, is := silent.Load(server)
+func isSilent(server string, kind uint16) bool {
+	_, is := silent.Load(silence{server, kind})
 	return is
 }
 
 // choose returns the reply that counts, or nil if it may still come. replies has a place for each server that was asked.
-func (t transport) choose(replies []*reply) *reply {
+func (t transport) choose(replies []*reply, kind uint16) *reply {
 	var failure *reply
 	awaited := false
 	for i, r := range replies {
 		switch {
 		case r == nil:
-			awaited = awaited || !isSilent(t.servers[i])
+			awaited = awaited || !isSilent(t.servers[i], kind)
 		case r.err == nil && (!awaited || !denies(r.msg)):
 			return r
 		case r.err != nil && (failure == nil || errors.Is(failure.err, errSilent)):
@@ -154,11 +160,11 @@ func endQueries(running *sync.WaitGroup, cancel context.CancelFunc) {
 
 // askOne asks one server, and records whether it is silent. An answer that is no error has a question.
 func (t transport) askOne(ctx context.Context, server string, query *dns.Msg) (*dns.Msg, error) {
-	timeout := cmp.Or(t.timeout, defaultTimeout)
-	late := time.AfterFunc(min(patience, timeout*9/10), func() { silent.Store(server, true) })
+	timeout, key := cmp.Or(t.timeout, defaultTimeout), silence{server, query.Question[0].Qtype}
+	late := time.AfterFunc(min(patience, timeout*9/10), func() { silent.Store(key, true) })
 	a, err := exchange(ctx, t.network, server, query, timeout)
 	if late.Stop() && a != nil {
-		silent.Delete(server)
+		silent.Delete(key)
 	}
 	if err == nil && a.Rcode == dns.RcodeFormatError { // it may not know EDNS (RFC 6891, 7)
 		query.Extra = nil

@@ -116,7 +116,7 @@ func TestASilentServerHoldsUpNoTarget(t *testing.T) {
 	if a, err := r.once(t.Context(), "_http._tcp.app.test"); err != nil || len(a.Targets) != targets || a.No6 {
 		t.Errorf("%+v, %v", a, err)
 	}
-	testenv.Until(t, "the first server counts as silent", func() bool { return isSilent(first) })
+	testenv.Until(t, "the first server counts as silent", func() bool { return isSilent(first, dns.TypeA) })
 	if got := outcome(r.once(t.Context(), "gone.test")); got != "none" {
 		t.Errorf("a name that does not exist: %s", got)
 	}
@@ -142,9 +142,9 @@ func TestASlowServerCountsMoreThanALaterOneThatDeniesTheName(t *testing.T) {
 
 func TestAServerThatAnswersAgainIsNoLongerSilent(t *testing.T) {
 	first, second := server(t, zone("app.test. A 10.0.0.1")), server(t, zone("app.test. A 10.0.0.2"))
-	silent.Store(first, true)
+	silent.Store(silence{first, dns.TypeA}, true)
 	testenv.Until(t, "the first server counts again", func() bool {
-		return outcome(Resolver{Servers: []string{first, second}}.once(t.Context(), "app.test")) == "10.0.0.1" && !isSilent(first)
+		return outcome(Resolver{Servers: []string{first, second}}.once(t.Context(), "app.test")) == "10.0.0.1" && !isSilent(first, dns.TypeA)
 	})
 }
 
