@@ -196,6 +196,7 @@ func (c *client) run() {
 	case phaseHTTP2:
 		c.via.h2.arm()
 	}
+	c.w.idle.touch(c)
 	switch {
 	case c.via.stream != nil:
 		c.via.stream.h.wake(c, more)
@@ -416,6 +417,7 @@ func (c *client) close() {
 		c.w.CloseUnregistered(int(c.fd))
 	}
 	delete(c.w.usualKeepalives, c)
+	c.w.idle.forget(c)
 	c.count().current.Add(-1)
 	if c.countedBits != 0 {
 		c.f.conns.Leave(limit.KeyOf(c.peer, int(c.countedBits), uint32(c.countedBits)))

@@ -45,6 +45,10 @@ type Config struct {
 	// Proxy reads less ahead, compresses nothing, and forces garbage collections. Then it closes slow
 	// connections that have a backlog. If others fill the budget, it refuses new ones.
 	Memory func() MemoryLimits
+	// IdleChanges, if not nil, receives the HTTP connections that have been idle for 0.1 s, and those that are idle no more.
+	// It needs a buffer. At most 2,560 changes are reported in a second, and none while the buffer is full. Listeners for
+	// Multipath TCP, which net.Listen makes by default, get no reports.
+	IdleChanges chan<- []IdleChange
 	// Log receives what an operator should know. nil means slog.Default().
 	Log *slog.Logger
 }

@@ -47,7 +47,7 @@
 // The others serve a proxy that is one of several, as in the tandem command:
 //
 //   - Move an address to another host: [Proxy.DrainTo], [Proxy.ProbeClients], [Proxy.PingClients], [Proxy.CloseHTTP3],
-//     [Proxy.Recheck].
+//     [Proxy.Recheck], and [Config].IdleChanges.
 //   - Pass the listeners to another process: [Proxy.StopAccepting], [Proxy.StartAccepting], [Proxy.UncheckedBackend].
 //   - Share the counts of rate and connection limits: [Proxy.CollectSpent], [Proxy.CollectBuckets],
 //     [Proxy.LowerBuckets], [Proxy.CollectOpen], [Proxy.SetOpenElsewhere], [Proxy.SourceLimitIDs].

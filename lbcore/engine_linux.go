@@ -231,8 +231,9 @@ type worker struct {
 	draining                 *atomic.Pointer[[]netip.Addr] // the proxy's
 	usualKeepalives          map[*client]loop.Keepalive    // what the clients that drain had before
 	probing                  [drainProbes + 1]probing      // by kind
-	lagging                  lagging                       // relays whose clients are behind
-	total, inFlight, tunnels atomic.Int64                  // client connections: see ConnCounts
+	idle                     idleWatch
+	lagging                  lagging      // relays whose clients are behind
+	total, inFlight, tunnels atomic.Int64 // client connections: see ConnCounts
 
 	rbuf, wbuf []byte
 	buffers    [len(bufferSizes)][][]byte // not in use
@@ -296,6 +297,7 @@ func newWorker(l *loop.Loop, slot int, cfg Config, draining *atomic.Pointer[[]ne
 		queues:           make(map[queueKey]*queue),
 	}
 	w.serveQueues = w.serveWaiting
+	w.idle.w, w.idle.changes = w, cfg.IdleChanges
 	return w
 }
 

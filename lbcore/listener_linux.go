@@ -66,8 +66,12 @@ func (e *engine) newListener(c listenerConfig) (*listener, error) {
 		return nil, fmt.Errorf("descriptor %d: %w", c.fd, os.NewSyscallError("setsockopt", err))
 	}
 	loop.SetInt(c.fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1) // inherited, too
+	w := e.workers[c.loop]
+	if w.idle.changes != nil {
+		loop.SaveSYNs(c.fd)
+	}
 	via := &transport{port: strconv.AppendInt(nil, int64(port), 10), proto: protoHTTP}
-	return &listener{w: e.workers[c.loop], fd: c.fd, via: via}, nil
+	return &listener{w: w, fd: c.fd, via: via}, nil
 }
 
 // deferSeconds is about how long the kernel holds a silent client back.

@@ -1,0 +1,16 @@
+package lbcore
+
+import "net/netip"
+
+// IdleChange says that an HTTP connection has become idle, or is idle no more. See [Config].IdleChanges.
+//
+// A connection is idle if it has no request, the client has acknowledged every response, and no backend connection is kept
+// for this client alone. A server may end such a connection at any time.
+//
+// A report can be out of date when it arrives. But as long as Next is the next sequence number that the client would send,
+// the client has sent nothing since. So another host can prove that it ends the connection without losing a request.
+type IdleChange struct {
+	Client, Server netip.AddrPort // as in the packets, whatever a PROXY header has said
+	Idle           bool
+	Next           uint32 // the TCP sequence number of the client's next byte; 0 unless Idle
+}

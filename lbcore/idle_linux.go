@@ -1,0 +1,126 @@
+package lbcore
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/loop"
+)
+
+const (
+	// idleInterval is the time between two rounds of an idleWatch. A connection is examined after a whole interval without
+	// an event, so a busy one costs no system call.
+	idleInterval = 100 * time.Millisecond
+	// idleChecks bounds the connections that all loops together examine in a round. The others wait for a later round.
+	idleChecks = 256
+)
+
+// idleWatch finds the connections of one loop that have become idle, or are idle no more.
+type idleWatch struct {
+	w       *worker
+	changes chan<- []IdleChange // nil: nothing is watched
+	states  []idleState         // by descriptor, so that a client stays small
+	queue   []*client           // those that have had an event since they were last examined
+	timer   loop.Timer
+}
+
+// idleState is what an idleWatch knows of one connection.
+type idleState struct {
+	first    uint32 // the sequence number of the client's first byte
+	hasFirst bool
+	queued   bool
+	active   bool // it has had an event in this interval
+	reported bool // the last report has called it idle
+}
+
+// touch notes an event of a connection.
+func (iw *idleWatch) touch(c *client) {
+	if iw.changes == nil || c.via.stream != nil || c.via.h3 != nil {
+		return
+	}
+	if missing := int(c.fd) + 1 - len(iw.states); missing > 0 {
+		iw.states = append(iw.states, make([]idleState, missing)...)
+	}
+	s := &iw.states[c.fd]
+	s.active = true
+	if s.queued || !s.reported && c.phase != phaseHead && c.phase != phaseHTTP2 {
+		return
+	}
+	s.queued = true
+	iw.queue = append(iw.queue, c)
+	if !iw.timer.Active() {
+		iw.w.Wheel.Set(&iw.timer, iw, iw.w.Now()+idleInterval)
+	}
+}
+
+// forget is called when a connection closes. That needs no report, since the kernel's list of sockets shows it.
+func (iw *idleWatch) forget(c *client) {
+	if c.via.h3 == nil && int(c.fd) < len(iw.states) {
+		iw.states[c.fd] = idleState{}
+	}
+}
+
+// Expired implements loop.Expirer: it is one round.
+func (iw *idleWatch) Expired() {
+	checks := 0
+	if len(iw.changes) < cap(iw.changes) { // otherwise the receiver is behind, and the connections wait for it
+		checks = max(1, idleChecks/len(iw.w.engine.workers))
+	}
+	var changes []IdleChange
+	iw.queue = slices.DeleteFunc(iw.queue, func(c *client) (done bool) {
+		if c.phase == phaseClosed {
+			return true
+		}
+		s := &iw.states[c.fd]
+		if s.active || checks == 0 {
+			s.active = false
+			return false
+		}
+		checks--
+		changes, s.queued = s.examine(c, changes)
+		return !s.queued
+	})
+	if len(changes) > 0 {
+		select {
+		case iw.changes <- changes:
+		default: // another loop has just filled the channel; a missing report proves nothing
+		}
+	}
+	if len(iw.queue) > 0 {
+		iw.w.Wheel.Set(&iw.timer, iw, iw.w.Now()+idleInterval)
+	}
+}
+
+// examine appends the report on a connection, if there is one to make. again says that the connection may become idle
+// without another event.
+func (s *idleState) examine(c *client, changes []IdleChange) (_ []IdleChange, again bool) {
+	fd, change := int(c.fd), IdleChange{}
+	if c.awaitsRequest() {
+		if !s.hasFirst {
+			s.first, s.hasFirst = loop.FirstSequenceNumber(fd)
+		}
+		received, delivered := loop.Received(fd)
+		again = !delivered
+		// A byte that the kernel has counted may not have been read yet, so this looks after the count.
+		if s.hasFirst && delivered && !c.w.Holds(fd) && !loop.Waiting(fd) {
+			change.Idle, change.Next = true, s.first+uint32(received)
+		}
+	}
+	if change.Idle || s.reported {
+		change.Client, change.Server = loop.PeerAddr(fd), loop.LocalAddr(fd)
+		changes = append(changes, change)
+	}
+	s.reported = change.Idle
+	return changes, again
+}
+
+// awaitsRequest reports whether the proxy holds nothing of a client that a new connection would lack.
+func (c *client) awaitsRequest() bool {
+	if c.readable || c.eof || c.tlsPending() || len(c.via.privateConns) > 0 {
+		return false
+	}
+	if h := c.via.h2; h != nil {
+		return len(h.streams) == 0 && len(h.in) == 0 && !h.conn.Unfinished() && !h.pending()
+	}
+	return c.phase == phaseHead && c.x == nil
+}

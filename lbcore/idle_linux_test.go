@@ -1,0 +1,175 @@
+package lbcore_test
+
+import (
+	"crypto/tls"
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+	"github.com/tandem-lb/tandem/lbcore"
+)
+
+// idleBed is a testbed that reports idle connections. Its backend answers only when the test says so.
+type idleBed struct {
+	*testbed
+	changes chan []lbcore.IdleChange
+	backend <-chan *rawConn
+}
+
+func newIdleBed(t *testing.T, options ...testbedOption) *idleBed {
+	t.Setenv("GODEBUG", "multipathtcp=0") // the listeners of package net would not keep the first packets
+	b := &idleBed{changes: make(chan []lbcore.IdleChange, 4)}
+	held, conns := heldBackend(t, "s1")
+	b.backend = conns
+	b.testbed = newTestbed(t, one(held), append(options, func(c *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		c.IdleChanges = b.changes
+		f.Timeouts = lbcore.FrontendTimeouts{Header: time.Hour, Idle: time.Hour, Client: time.Hour}
+	})...)
+	return b
+}
+
+// round lets the time of one round pass, and returns its reports.
+func (b *idleBed) round() (all []lbcore.IdleChange) {
+	b.advance(110 * time.Millisecond)
+	for len(b.changes) > 0 {
+		all = append(all, <-b.changes...)
+	}
+	return all
+}
+
+// next waits for one report. A client's kernel may delay its acknowledgement, so the number of rounds varies.
+func (b *idleBed) next(idle bool) lbcore.IdleChange {
+	b.t.Helper()
+	var got []lbcore.IdleChange
+	testenv.Until(b.t, "a report", func() (bool, string) { got = b.round(); return len(got) > 0, "" })
+	if len(got) != 1 || got[0].Idle != idle {
+		b.t.Fatalf("got %+v, want one report with Idle = %v", got, idle)
+	}
+	return got[0]
+}
+
+// wantNoneIdle lets many rounds pass.
+func (b *idleBed) wantNoneIdle() {
+	b.t.Helper()
+	for range 20 {
+		for _, c := range b.round() {
+			if c.Idle {
+				b.t.Fatalf("got %+v, want no idle connection", c)
+			}
+		}
+	}
+}
+
+const (
+	idleRequest  = "GET / HTTP/1.1\r\nHost: x\r\n\r\n"
+	idleResponse = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+)
+
+func TestAReportOnAnIdleConnectionCountsEachByteOfTheClient(t *testing.T) {
+	b := newIdleBed(t)
+	c := b.dial()
+	c.send(idleRequest)
+	(<-b.backend).send(idleResponse)
+	c.response(t, "GET")
+	first := b.next(true)
+	if client := netip.MustParseAddrPort(c.LocalAddr().String()); first.Client != client || first.Server.String() != b.addr {
+		t.Errorf("got %+v, want a connection from %v to %v", first, client, b.addr)
+	}
+	b.wantNoneIdle() // it is not reported again
+
+	c.send(idleRequest)
+	backend := <-b.backend
+	b.next(false)
+	backend.send(idleResponse)
+	c.response(t, "GET")
+	if got := b.next(true).Next - first.Next; got != uint32(len(idleRequest)) {
+		t.Errorf("the sequence number has grown by %d, want %d", got, len(idleRequest))
+	}
+}
+
+func TestAConnectionThatHoldsAnythingIsNotIdle(t *testing.T) {
+	answered := func(request, response string) func(*idleBed, *rawConn) {
+		return func(b *idleBed, c *rawConn) {
+			c.send(request)
+			(<-b.backend).send(response)
+			if _, err := c.r.Peek(1); err != nil {
+				b.t.Fatal(err)
+			}
+		}
+	}
+	for name, begin := range map[string]func(*idleBed, *rawConn){
+		"half a head": func(_ *idleBed, c *rawConn) { c.send("GET / HT") },
+		"a request":   func(b *idleBed, c *rawConn) { c.send(idleRequest); <-b.backend },
+		"an upload": func(b *idleBed, c *rawConn) {
+			c.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf")
+		},
+		"a stream": answered(idleRequest, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n"),
+		"a WebSocket": answered("GET / HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
+			"HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"),
+		"NTLM": answered("GET / HTTP/1.1\r\nHost: x\r\nAuthorization: NTLM TlRMTVNTUAABAAAA\r\n\r\n",
+			"HTTP/1.1 401 No\r\nWWW-Authenticate: NTLM TlRMTVNTUAACAAAA\r\nContent-Length: 0\r\n\r\n"),
+		"a response that the client has not taken": func(b *idleBed, c *rawConn) {
+			const size = 256 << 10 // more than the client's kernel takes, and less than the proxy's
+			answered(idleRequest, fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", size, strings.Repeat("a", size)))(b, c)
+			testenv.Until(b.t, "the proxy has written all", func() (bool, string) { return b.Connections().InFlight == 0, "" })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newIdleBed(t)
+			begin(b, b.dial())
+			testenv.Until(t, "the connection", func() (bool, string) { return b.counters().BytesIn > 0, "" })
+			b.wantNoneIdle()
+		})
+	}
+	t.Run("a TCP session", func(t *testing.T) {
+		b := newIdleBed(t, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.Mode = lbcore.ModeTCP })
+		answered(idleRequest, idleResponse)(b, b.dial())
+		b.wantNoneIdle()
+	})
+}
+
+func TestHTTP2IsIdleOnlyWithoutAnyStream(t *testing.T) {
+	b := newIdleBed(t, withHTTP2)
+	f := b.dialFrames()
+	f.request(1, "GET", "/")
+	f.request(3, "GET", "/")
+	f.send()
+	backends := []*rawConn{<-b.backend, <-b.backend}
+	for _, backend := range backends {
+		b.wantNoneIdle()
+		backend.send(idleResponse)
+		_, err := f.ended()
+		must(t, err)
+	}
+	b.next(true)
+}
+
+// A browser opens connections before it needs them.
+func TestATLSConnectionIsIdleBeforeItsFirstRequest(t *testing.T) {
+	a := newAuthority(t)
+	b := newIdleBed(t, withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("a.example")}}))
+	b.mustTLS(trusting(a, "a.example"))
+	b.next(true)
+}
+
+func TestIdleConnectionsWaitForASlowReceiver(t *testing.T) {
+	b := newIdleBed(t, withHTTP2)
+	const many = 1000 // more than the rounds that fill the channel report
+	for range many {
+		b.dialFrames().send()
+	}
+	testenv.Until(t, "the connections", func() (bool, string) { return b.Connections().Total == many, "" })
+	for range 20 {
+		b.advance(110 * time.Millisecond)
+	}
+	idle := map[netip.AddrPort]bool{}
+	testenv.Until(t, "all are reported", func() (bool, string) {
+		for _, c := range b.round() {
+			idle[c.Client] = c.Idle
+		}
+		return len(idle) == many, fmt.Sprint(len(idle))
+	})
+}
