@@ -35,8 +35,9 @@ type Answers struct {
 	conn    *packet.Conn
 	reading sync.WaitGroup
 
-	mu      sync.Mutex
-	missing map[Flow]bool
+	mu       sync.Mutex
+	missing  map[Flow]bool
+	answered []Flow
 }
 
 // WatchAnswers watches all interfaces of the calling thread's network namespace until Close. It needs CAP_NET_RAW.
@@ -93,7 +94,10 @@ func (a *Answers) read() {
 			flow = Flow{Client: to, Server: from}
 		}
 		a.mu.Lock()
-		delete(a.missing, flow)
+		if a.missing[flow] {
+			delete(a.missing, flow)
+			a.answered = append(a.answered, flow)
+		}
 		a.mu.Unlock()
 	}
 }
@@ -103,6 +107,13 @@ func (a *Answers) Missing() []Flow {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.Collect(maps.Keys(a.missing))
+}
+
+// Answered returns the other connections.
+func (a *Answers) Answered() []Flow {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Clone(a.answered)
 }
 
 // Repeat follows a first round of tickles. It calls tickle with the missing connections, round after round, until none is

@@ -133,6 +133,19 @@ func (c *Collector) Collect(ctx context.Context) ([][]byte, error) {
 	return c.differ.end(time.Now()).encode(), nil
 }
 
+// SetIdle notes a proxy's report that a connection is idle. Then send Added and IdleReports, in this order.
+func (c *Collector) SetIdle(idle Idle) { c.differ.setIdle(idle) }
+
+// SetBusy withdraws such a report.
+func (c *Collector) SetBusy(flow Flow) { c.differ.setBusy(flow) }
+
+// Added returns what SetIdle and SetBusy have changed in the list, encoded as by Collect.
+func (c *Collector) Added() [][]byte { return c.differ.takeAdded().encode() }
+
+// IdleReports returns reports that the peer lacks, encoded for FlowTable.ApplyIdle. After a full list, it takes several
+// calls to return them all.
+func (c *Collector) IdleReports() [][]byte { return encodeIdle(c.differ.sendIdle()) }
+
 // Reset makes a coming Collect return everything. Call it after a new peer came, or after messages were dropped
 // because the peer did not take them. There are at least 5 s between two full lists.
 func (c *Collector) Reset() { c.differ.needFull = true }

@@ -56,6 +56,9 @@
 // for the other clients. A tickle does not end an established connection that still lives. A firewall that checks
 // the sequence numbers of both segments drops them. Then the client waits as long as without a tickle.
 //
+// A node that seems dead may only have paused, so its peer first forwards to it for a while. Meanwhile an [IdleTable]
+// resets the connections that provably hold no request. The proxy says which these may be: see [Collector.SetIdle].
+//
 // # Limits
 //
 // Later fragments of TCP segments stay on the node where they arrive, because they have no port that tells
@@ -65,7 +68,7 @@
 // # Goroutines, locks and namespaces
 //
 // Only [WatchAnswers] starts a goroutine that outlives the call.
-// All other sockets are opened by [Open], [NewCollector], [NewTickler],
+// All other sockets are opened by [Open], [OpenIdle], [NewCollector], [NewTickler],
 // [Reflect] and [Lossless], in the network namespace of the calling thread, and keep it. A Table, a FlowTable and a
 // Tickler may be used by any goroutine, a Collector by one at a time.
 package handover

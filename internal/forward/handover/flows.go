@@ -22,9 +22,10 @@ const (
 // FlowTable holds the connections that the peers have reported. Its zero value is ready, and its methods may be
 // called from any goroutine. It keeps up to 65,536 connections for each of up to 16 peers.
 type FlowTable struct {
-	mu      sync.Mutex
-	peers   map[string]map[Flow]struct{}
-	dropped uint64
+	mu          sync.Mutex
+	peers       map[string]map[Flow]idleMark
+	dropped     uint64
+	idleReports uint64
 }
 
 // Apply takes in one message of a peer's Collector. Call it only for messages of authenticated peers, in the
@@ -43,9 +44,9 @@ func (b *FlowTable) Apply(peer string, message []byte) error {
 			return nil
 		}
 		if b.peers == nil {
-			b.peers = make(map[string]map[Flow]struct{})
+			b.peers = make(map[string]map[Flow]idleMark)
 		}
-		flows = make(map[Flow]struct{})
+		flows = make(map[Flow]idleMark)
 		b.peers[peer] = flows
 	}
 	for _, w := range batch.Gone {
@@ -56,7 +57,7 @@ func (b *FlowTable) Apply(peer string, message []byte) error {
 			b.dropped++
 			continue
 		}
-		flows[w] = struct{}{}
+		flows[w] = idleMark{}
 	}
 	return nil
 }
@@ -131,17 +132,25 @@ const fullEvery = 5 * time.Second
 // differ finds the changes between two lists of connections. It is pure.
 type differ struct {
 	limit   int // the limit of known
-	known   map[Flow]uint32
-	round   uint32 // number of the current list; known has the last list that each connection was on
+	known   map[Flow]listed
+	round   uint32 // number of the current list
 	leftOut int    // of this list, for lack of room
 	added   []Flow
+	unsent  map[Flow]bool // idle connections whose report the peer lacks
 
 	needFull bool      // a full list must be sent
 	full     time.Time // when a full list was last sent; zero: never
 }
 
+// listed is what a differ knows of one connection.
+type listed struct {
+	round uint32 // the last list that it was on
+	next  uint32 // as in Idle
+	idle  bool
+}
+
 func newDiffer(most int) *differ {
-	return &differ{limit: most, known: make(map[Flow]uint32), needFull: true}
+	return &differ{limit: most, known: make(map[Flow]listed), unsent: make(map[Flow]bool), needFull: true}
 }
 
 // begin begins a list.
@@ -156,7 +165,7 @@ func (l *differ) add(w Flow) {
 	if !w.plausible() {
 		return
 	}
-	_, is := l.known[w]
+	known, is := l.known[w]
 	switch {
 	case !is && len(l.known) >= l.limit:
 		l.leftOut++
@@ -164,24 +173,29 @@ func (l *differ) add(w Flow) {
 	case !is:
 		l.added = append(l.added, w)
 	}
-	l.known[w] = l.round
+	known.round = l.round
+	l.known[w] = known
 }
 
 // end returns what has changed since the last list, or everything if a full list is due.
 func (l *differ) end(now time.Time) Batch {
 	var b Batch
-	for w, round := range l.known {
-		if round != l.round {
+	for w, known := range l.known {
+		if known.round != l.round {
 			b.Gone = append(b.Gone, w)
 			delete(l.known, w)
+			delete(l.unsent, w)
 		}
 	}
 	b.Added, l.added = l.added, nil
 	if l.needFull && (l.full.IsZero() || now.Sub(l.full) >= fullEvery) {
 		l.needFull, l.full = false, now
 		b = Batch{Reset: true}
-		for w := range l.known {
+		for w, known := range l.known {
 			b.Added = append(b.Added, w)
+			if known.idle {
+				l.unsent[w] = true
+			}
 		}
 	}
 	slices.SortFunc(b.Added, byServer)

@@ -272,7 +272,7 @@ func TestAFlowTableFollowsTheDiffs(t *testing.T) {
 	}
 	same := func(when string) {
 		t.Helper()
-		if !maps.EqualFunc(book.peers["peer"], l.known, func(struct{}, uint32) bool { return true }) {
+		if !maps.EqualFunc(book.peers["peer"], l.known, func(idleMark, listed) bool { return true }) {
 			t.Fatalf("%s: the peer knows %d connections, this node told of %d", when, len(book.peers["peer"]), len(l.known))
 		}
 		for w := range l.known {

@@ -56,8 +56,8 @@ func NewTickler(cfg TicklerConfig) (*Tickler, error) {
 // Fire sends one tickle for each connection, in the name of its VIP. Some node must have claimed the VIP,
 // since its kernel must answer the clients' replies. Fire calls gate immediately before each tickle. If gate
 // returns false, it stops with ErrGateShut. It returns when all tickles are sent, or ctx has ended. The first 256
-// go out at once, the others at the configured rate. Never call Fire while the connections still live on
-// another node, as during a handover.
+// go out at once, the others at the configured rate. While the connections may still live on another node,
+// a [Table] must forward the clients' replies to it.
 func (t *Tickler) Fire(ctx context.Context, flows []Flow, gate func() bool) (done Tickled, err error) {
 	began := time.Now()
 	for i, w := range flows {
