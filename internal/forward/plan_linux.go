@@ -182,4 +182,6 @@ type Watch struct {
 	Node  string
 	Addr  netip.Addr
 	Since time.Time
+	// ResetIdle says that its idle connections need not wait, unless the host answers.
+	ResetIdle bool
 }

@@ -385,7 +385,9 @@ func (p *Planner) watchTarget() bool {
 	if len(m.Addrs) == 0 || !inForce && (p.table.shared() || p.result.TableErr != nil) {
 		return false
 	}
-	p.watch = Watch{Node: m.Node, Addr: m.Addrs[0], Since: p.now}
+	// On a stalling network, or with ECMP, a client's next packet may go straight to the host, although it has been reset here.
+	resetIdle := p.in.DampedWait == 0 && !p.in.ECMP && !p.mayBeLate(m.Node)
+	p.watch = Watch{Node: m.Node, Addr: m.Addrs[0], Since: p.now, ResetIdle: resetIdle}
 	return true
 }
 
@@ -429,9 +431,12 @@ func (p *Planner) endWait(w Watch) bool {
 	return true
 }
 
+// mayBeLate reports whether this balancer has been cut off since it last heard a peer, whose port may then only be late.
+func (p *Planner) mayBeLate(node string) bool { return p.cutOffAt.After(p.peer(node).Heard) }
+
 // lose gives up the connections of a peer.
 func (p *Planner) lose(node string) {
-	if w := p.watch; w.Node == node && p.cutOffAt.After(p.peer(node).Heard) {
+	if w := p.watch; w.Node == node && p.mayBeLate(node) {
 		p.awaited = append(slices.DeleteFunc(p.awaited, func(old Watch) bool { return old.Node == node }), w)
 	} else {
 		p.addLoss(Loss{Node: node})

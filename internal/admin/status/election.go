@@ -118,6 +118,8 @@ type Tickle struct {
 	Dropped uint64 `json:"dropped"`  // connections of the peers for which there was no room
 	Sent    uint64 `json:"sent"`     // clients of lost nodes that were told to reconnect
 	Unsent  uint64 `json:"unsent"`   // clients that could not be told
+
+	IdleReports uint64 `json:"idle_reports,omitempty"` // how often the peers have reported a connection as idle
 }
 
 // Spread says which balancers carry a group's connections, with spread = true.

@@ -87,6 +87,8 @@ const (
 	kindCounts
 	kindProfile
 	kindRelease
+	kindAwaitIdle
+	kindIdleChanges
 )
 
 // moreFiles brings descriptors of the message that follows, if that has more than one frame can have.
@@ -103,7 +105,7 @@ var messages = []Message{
 	new(Pools), new(ProxyState), new(RelayQuery), new(RelayAnswer), new(ReplaceProxy), new(HandOver), new(Maintain), new(Fault),
 	new(Outcome), new(Transition), new(Served),
 	new(Serve), new(Drain), new(Resume), new(Retire), new(Clients), new(Orphan), new(Recheck), new(AccessLog), new(AwaitFirst),
-	new(FirstServed), new(Release),
+	new(FirstServed), new(Release), new(AwaitIdle), new(IdleChanges),
 	new(Reload), new(Prepare), new(Prepared), new(Warm), new(Commit), new(Committed), new(Abort), new(Reloaded),
 	new(RunnerStart), new(RunHook), new(HookEnded), new(Render), new(Rendered), new(RunCheck), new(CheckEnded),
 	new(Certify), new(CertPeer), new(StoreCerts), new(CertsStored), new(RetryCerts), new(Issue), new(IssueAck),

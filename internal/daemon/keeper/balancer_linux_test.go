@@ -61,6 +61,7 @@ type keeperRun struct {
 	control          fakeProcess
 	proxy            fakeProxy
 	table            atomic.Pointer[fakeTable] // the one in force
+	idleTables       atomic.Int32              // that it has opened
 	kernelHangs      atomic.Bool               // see hangingLink
 }
 

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/internal/sys/alarm"
@@ -31,6 +32,8 @@ const (
 	collectShare = 100
 	// collectBound limits the time for one list.
 	collectBound = time.Second
+	// idleQueue is how many reports of the proxies may wait for a list to be finished.
+	idleQueue = 16
 )
 
 // clients publishes one group's connections to the peers, and stores the connections that the peers publish.
@@ -43,11 +46,12 @@ type clients struct {
 	budget *vip.Budget
 	log    *slog.Logger
 
-	holds  holding              // whether this node has connections to the VIPs
-	active atomic.Bool          // whether it is the active balancer
-	served atomic.Bool          // whether clients' packets reach it, as the active or through spread
-	gone   chan []handover.Flow // a lost peer's connections, which wait for runResets
-	flows  handover.FlowTable   // the peers' connections
+	holds       holding               // whether this node has connections to the VIPs
+	active      atomic.Bool           // whether it is the active balancer
+	served      atomic.Bool           // whether clients' packets reach it, as the active or through spread
+	gone        chan []handover.Flow  // a lost peer's connections, which wait for runResets
+	idleChanges chan []ipc.IdleChange // the proxies' reports, which wait for publish
+	flows       handover.FlowTable    // the peers' connections
 
 	mu    sync.Mutex        // protects what follows
 	boots map[string]uint64 // the boot ID of each peer in flows; at most peers.Max
@@ -76,7 +80,7 @@ func newClients(g *group, vips []netip.Addr) *clients {
 	return &clients{
 		host: g.host, group: g.name, iface: &g.iface, vips: vips, gate: g.gate, log: g.log,
 		holds: holding{changed: make(chan struct{}, 1)},
-		gone:  make(chan []handover.Flow, 1), boots: make(map[string]uint64),
+		gone:  make(chan []handover.Flow, 1), idleChanges: make(chan []ipc.IdleChange, idleQueue), boots: make(map[string]uint64),
 	}
 }
 
@@ -86,21 +90,27 @@ func (c *clients) publish(ctx context.Context, ch *peers.Channel) error {
 	defer t.close()
 	timer := alarm.NewTimer(collectEvery)
 	defer timer.Close()
+	var next <-chan time.Time // nil: the timer is not set
 	for {
-		var next <-chan time.Time
-		if c.holds.Load() {
+		if next == nil && c.holds.Load() {
 			timer.Reset(max(collectEvery, collectShare*t.took))
 			next = timer.C
 		}
 		select {
 		case <-ctx.Done():
 			return nil
+		case changes := <-c.idleChanges:
+			if c.holds.Load() {
+				c.publishIdle(&t, ch, changes)
+			}
+			continue
 		case <-c.holds.changed:
 			if c.holds.Load() { // there is no client yet, and listing would only delay the first ones
 				continue
 			}
 		case <-next:
 		}
+		next = nil
 		if err := c.publishOnce(ctx, &t, ch); err != nil && ctx.Err() == nil {
 			c.log.Debug("the peers are not told of this node's clients", "err", err)
 		}
@@ -132,12 +142,9 @@ func (c *clients) publishOnce(ctx context.Context, t *publishState, ch *peers.Ch
 		return nil
 	case !holds:
 		return nil
-	case !held:
-		var err error
-		if t.collector, err = handover.NewCollector(handover.CollectorConfig{VIPs: c.vips}); err != nil {
-			t.collector = nil
-			return err
-		}
+	}
+	if err := c.openCollector(t); err != nil {
+		return err
 	}
 	listening, listeners := ch.Listeners()
 	if listeners != t.listeners { // a peer has connected, and needs the whole list
@@ -145,7 +152,11 @@ func (c *clients) publishOnce(ctx context.Context, t *publishState, ch *peers.Ch
 		t.collector.ResetNow()
 	}
 	began := time.Now()
-	if listening == 0 || t.collector.Unchanged(began) {
+	if listening == 0 {
+		return nil
+	}
+	if t.collector.Unchanged(began) {
+		c.broadcast(t, ch, nil)
 		return nil
 	}
 	bound, cancel := context.WithTimeout(ctx, collectBound)
@@ -158,16 +169,31 @@ func (c *clients) publishOnce(ctx context.Context, t *publishState, ch *peers.Ch
 	if err != nil {
 		return err
 	}
+	c.broadcast(t, ch, batches)
+	return nil
+}
+
+func (c *clients) openCollector(t *publishState) (err error) {
+	if t.collector == nil {
+		t.collector, err = handover.NewCollector(handover.CollectorConfig{VIPs: c.vips})
+	}
+	return err
+}
+
+// broadcast sends changes of the list, and then the reports on idle connections that are due.
+func (c *clients) broadcast(t *publishState, ch *peers.Channel, batches [][]byte) {
 	lost := 0
 	for _, b := range batches {
 		lost += ch.Broadcast(peers.Message{Group: c.group, Clients: b})
+	}
+	for _, b := range t.collector.IdleReports() {
+		lost += ch.Broadcast(peers.Message{Group: c.group, Idle: b})
 	}
 	if lost > 0 { // some changes were lost, so the rest is useless: start again with the whole list
 		t.collector.Reset()
 	}
 	told, leftOut := t.collector.Known()
 	c.countPublished(told, leftOut, lost)
-	return nil
 }
 
 // threadTime returns the calling thread's processor time. In wall time, a list on a busy machine would seem to cost a
@@ -187,8 +213,8 @@ func (c *clients) countPublished(told, leftOut, lost int) {
 	c.count.Lost += uint64(lost)
 }
 
-// handleBatch handles a peer's message about its clients. It may be called from any goroutine.
-func (c *clients) handleBatch(from peers.ID, batch []byte) error {
+// handleList handles a peer's message about its clients. It may be called from any goroutine.
+func (c *clients) handleList(from peers.ID, m peers.Message) error {
 	node, boot := from.Node, from.Boot
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -199,7 +225,11 @@ func (c *clients) handleBatch(from peers.ID, batch []byte) error {
 		c.flows.Forget(node) // the peer has restarted, so its earlier connections are gone
 		c.boots[node] = boot
 	}
-	if err := c.flows.Apply(node, batch); err != nil {
+	apply, message := c.flows.Apply, m.Clients
+	if m.Idle != nil {
+		apply, message = c.flows.ApplyIdle, m.Idle
+	}
+	if err := apply(node, message); err != nil {
 		return fmt.Errorf("%w: %w", peers.ErrMalformed, err)
 	}
 	return nil
@@ -210,6 +240,7 @@ func (c *clients) state() status.Tickle {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	out := c.count
+	out.IdleReports = c.flows.IdleReports()
 	for node := range c.boots {
 		known, dropped := c.flows.Known(node)
 		out.Known += known

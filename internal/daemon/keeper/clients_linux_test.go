@@ -32,7 +32,7 @@ func TestOnlyClientsOfALostIncarnationAreResetAndOnlyOnce(t *testing.T) {
 		{Node: "lb2"}: 1, {Node: "lb3"}: 0, {Node: "lb2", ExceptBoot: 2}: 0, {Node: "lb2", ExceptBoot: 3}: 1,
 	} {
 		c := someGroup().clients
-		if err := c.handleBatch(peers.ID{Node: "lb2", Boot: 2}, aBatch); err != nil {
+		if err := c.handleList(peers.ID{Node: "lb2", Boot: 2}, peers.Message{Clients: aBatch}); err != nil {
 			t.Fatal(err)
 		}
 		reset := 0
@@ -50,14 +50,14 @@ func TestOnlyClientsOfALostIncarnationAreResetAndOnlyOnce(t *testing.T) {
 func TestClientsOfAnEarlierLifeAreForgotten(t *testing.T) {
 	c := someGroup().clients
 	for boot, batch := range [][]byte{aBatch, handover.NoClients()} {
-		if err := c.handleBatch(peers.ID{Node: "lb2", Boot: uint64(boot + 1)}, batch); err != nil {
+		if err := c.handleList(peers.ID{Node: "lb2", Boot: uint64(boot + 1)}, peers.Message{Clients: batch}); err != nil {
 			t.Fatal(err)
 		}
 		if got, want := c.state().Known, 1-boot; got != want {
 			t.Errorf("%d known after life %d, want %d", got, boot+1, want)
 		}
 	}
-	if err := c.handleBatch(peers.ID{Node: "lb2", Boot: 2}, []byte("nonsense")); err == nil {
+	if err := c.handleList(peers.ID{Node: "lb2", Boot: 2}, peers.Message{Clients: []byte("nonsense")}); err == nil {
 		t.Error("nonsense was taken for a batch")
 	}
 }

@@ -11,8 +11,8 @@ import (
 // only be paused. So the connections are reset only after the host has left ARP or NDP pings unanswered for
 // proxy.pause_time.
 //
-// Connections that look idle get the same delay, because a client may just have sent a request. After an early reset,
-// that request would run twice: once when the paused proxy resumes, and once when the client retries.
+// After an earlier reset, a request could run twice: once when the paused proxy resumes, and once when the client retries.
+// Only connections that provably hold no request are reset at once (see idle_linux.go).
 //
 // The delay is counted in rounds of pings, not by the clock. So a pause of this host does not count against the peer.
 
@@ -51,13 +51,19 @@ func (g *group) watchHost(w forward.Watch) {
 	ctx, stop := context.WithCancel(context.Background())
 	f.stopWatch = stop
 	pauseTime := f.cfg.PauseTime
+	silent, endSilence := context.WithCancel(ctx)
+	if w.ResetIdle {
+		g.resetIdleSoon(silent, w.Node)
+	}
 	g.node.goBackground(func(life context.Context) {
 		defer context.AfterFunc(life, stop)()
-		g.pollHost(ctx, w, pauseTime)
+		defer endSilence()
+		g.pollHost(ctx, w, pauseTime, endSilence)
 	})
 }
 
-func (g *group) pollHost(ctx context.Context, w forward.Watch, pauseTime time.Duration) {
+// pollHost pings until the host has been silent for pauseTime. It calls onAnswer for each answer.
+func (g *group) pollHost(ctx context.Context, w forward.Watch, pauseTime time.Duration, onAnswer func()) {
 	answered := false
 	for left := pauseTime; left > 0; {
 		round := left
@@ -67,6 +73,7 @@ func (g *group) pollHost(ctx context.Context, w forward.Watch, pauseTime time.Du
 		next := time.After(round) // each round takes its full time, even if Ping fails immediately
 		left -= round
 		if alive, _ := g.claimer.Ping(ctx, w.Addr, round); alive {
+			onAnswer()
 			if !answered {
 				g.log.Info("the host of the silent balancer answers; its connections are forwarded to it",
 					"node", w.Node)

@@ -687,7 +687,7 @@ func (l *loop) handleBulk(from peers.ID, t peers.Message) error {
 		case t.Copies != nil:
 			g.conntrackSync.runner.Receive(from.Node, t.Copies)
 		default:
-			return g.clients.handleBatch(from, t.Clients)
+			return g.clients.handleList(from, t)
 		}
 	}
 	return nil

@@ -34,6 +34,10 @@ var mutants = []struct{ rule, file, old, new, outage string }{
 	{"blackout: it explains no silence", "segment", " && !g.node.blackout.explains(now, s.solicitedAt, g.node.interval)", "", ""},
 	{"blackout: the peers get no time after it", "blackout", " || now.Sub(b.endedAt) < blackoutGrace+2*interval", "", ""},
 
+	{"idle: a host that answers is not spared", "hostwatch", "\t\t\tonAnswer()\n", "", ""},
+	{"idle: they are reset while failover is damped", "hostwatch", "if w.ResetIdle {", "if true {", ""},
+	{"idle: they wait for pause_time", "hostwatch", "if w.ResetIdle {", "if false {", ""},
+
 	{"stop: the VIP is not handed over", "shutdown", "l.stepAll(election.Shutdown{})", "", ""},
 	{"stop: the host waits for the drain", "shutdown", "l.stepAll(election.Hurry{})", "", ""},
 	{"stop: a stand-in does not drain", "handover", " || l.activeWhileStopping(g)", "", ""},

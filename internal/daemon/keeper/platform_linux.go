@@ -39,6 +39,7 @@ type platform struct {
 
 	listConnections  func(ctx context.Context, vips []netip.Addr) (map[handover.Flow]bool, error)
 	abortConnections func(ctx context.Context, vips []netip.Addr, which func(handover.Flow) bool) (int, error)
+	openIdleTable    func(device string, idle []handover.Idle) (*handover.IdleTable, error)
 	holdBackClients  func(device string, vips []netip.Addr, finishing, stopped []uint16) (io.Closer, error)
 	countClosing     func(ctx context.Context, vips []netip.Addr) (int, error)
 	countUnfinished  func(ctx context.Context, vips []netip.Addr, ports []uint16) (int, error)
@@ -98,6 +99,7 @@ func (k *Keeper) linux() *platform {
 
 		listConnections:  handover.Connections,
 		abortConnections: handover.Abort,
+		openIdleTable:    handover.OpenIdle,
 		holdBackClients:  handover.HoldBack,
 		countClosing:     handover.Closing,
 		countUnfinished:  handover.Unfinished,

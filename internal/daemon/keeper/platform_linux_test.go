@@ -47,6 +47,7 @@ func (r *keeperRun) platform() *platform {
 
 		listConnections:  func(context.Context, []netip.Addr) (map[handover.Flow]bool, error) { return nil, nil },
 		abortConnections: func(context.Context, []netip.Addr, func(handover.Flow) bool) (int, error) { return 0, nil },
+		openIdleTable:    r.openIdleTable,
 		holdBackClients:  func(string, []netip.Addr, []uint16, []uint16) (io.Closer, error) { return anyTable{}, nil },
 		countClosing:     func(context.Context, []netip.Addr) (int, error) { return 0, nil },
 		countUnfinished:  func(context.Context, []netip.Addr, []uint16) (int, error) { return 0, errors.ErrUnsupported },

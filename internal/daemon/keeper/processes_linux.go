@@ -121,6 +121,10 @@ func (l *loop) proxyMessage(ev children.Message) {
 			l.poolViews.setOwn(m.Views)
 			l.followProxy()
 		}
+	case *ipc.IdleChanges:
+		for _, g := range l.groups {
+			g.clients.queueIdle(m.Changes)
+		}
 	case *ipc.IssueAck:
 		if from == supervise.Serving {
 			l.certifier.handleIssueAck(m.ID)

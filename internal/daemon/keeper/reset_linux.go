@@ -248,8 +248,8 @@ func (c *clients) resetOfPeer(ctx context.Context, flows []handover.Flow) {
 	c.log.Info("answers to the prompt to reconnect", "answered", len(flows)-len(answers.Missing()), "of", len(flows))
 }
 
-// tickleAll tickles each client of a lost node once, within the ARP budget, and counts the result.
-func (c *clients) tickleAll(ctx context.Context, flows []handover.Flow, segments tickleSegments) {
+// tickleWithinBudget tickles each client once, and keeps to the ARP budget for those that the kernel must resolve.
+func (c *clients) tickleWithinBudget(ctx context.Context, flows []handover.Flow, segments tickleSegments) (handover.Tickled, error) {
 	ifi := c.iface.current()
 	ready, unknown := splitByNeighbour(flows, ifi.Own, vip.KnownMACs(ifi))
 	gate := func() bool { return c.mayTickle(ctx) }
@@ -262,6 +262,12 @@ func (c *clients) tickleAll(ctx context.Context, flows []handover.Flow, segments
 		more, err = c.tickle(ctx, ofHost, segments, gate)
 		done.Sent += more.Sent
 	}
+	return done, err
+}
+
+// tickleAll tickles each client of a lost node once, and counts the result.
+func (c *clients) tickleAll(ctx context.Context, flows []handover.Flow, segments tickleSegments) {
+	done, err := c.tickleWithinBudget(ctx, flows, segments)
 	c.mu.Lock()
 	c.count.Sent += uint64(done.Sent)
 	c.count.Unsent += uint64(len(flows) - done.Sent)

@@ -35,6 +35,7 @@ type Process struct {
 	core                   *lbcore.Proxy
 	checks                 *commandChecks
 	sharing                sharing
+	idle                   idleReports
 	relays                 *udpFrontends
 	start                  *ipc.ProxyStart
 	files                  []*os.File       // those of start, kept for a new keeper; nil once the sockets are left to others
@@ -139,6 +140,7 @@ func (p *Process) run(ctx context.Context) error {
 	g.Go(func() error { return p.core.Run(ctx) })
 	g.Go(func() error { return p.report(ctx) })
 	g.Go(func() error { return p.shareCounts(ctx) })
+	g.Go(func() error { return p.reportIdle(ctx) })
 	g.Go(func() error {
 		defer stop()
 		return p.handleCommands(ctx, g)
@@ -161,8 +163,9 @@ func (p *Process) build() error {
 		return err
 	}
 	maxMemory := start.MaxMemory
+	p.idle = newIdleReports(start.Loops)
 	p.core, err = lbcore.New(lbcore.Config{
-		Loops: start.Loops, MaxConns: start.MaxConn, TotalMaxConns: start.TotalConn, Progress: words, Log: p.log,
+		Loops: start.Loops, MaxConns: start.MaxConn, TotalMaxConns: start.TotalConn, Progress: words, Log: p.log, IdleChanges: p.idle.changes,
 		Memory: func() lbcore.MemoryLimits { return memoryLimits(os.DirFS("/"), maxMemory) },
 	})
 	if err != nil {
@@ -332,6 +335,9 @@ func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 				}
 			case *ipc.PeerViews:
 				p.setPeerViews(m.Pools)
+				continue
+			case *ipc.AwaitIdle:
+				p.idle.ask()
 				continue
 			case *ipc.Recheck:
 				p.recheck(m)

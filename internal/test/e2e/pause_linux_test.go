@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"errors"
+	"fmt"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -16,6 +18,7 @@ import (
 // connection meanwhile, and must get the response.
 func pausedPair(s *site, before func()) (woken string) {
 	s.conf = strings.Replace(briefly(pairConf("")), "[proxy]\n", "[proxy]\npause_time = '30s'\n", 1)
+	s.conf = strings.Replace(s.conf, "[[frontend]]\n", "[[frontend]]\nheader_timeout = '5m'\n", 1) // for beginRequest
 	woken = s.pair()
 	s.untilLossless(other(woken))
 	kept := s.keepAlives(1)[0]
@@ -42,6 +45,36 @@ func TestAPauseEndsNoConnection(t *testing.T) {
 	woken := pausedPair(s, func() { busy = s.wait(5, 15*time.Second) })
 	busy.answered()
 	s.untilSays(other(woken), "why", "The machine of "+woken+", or its keeper, stood still for")
+}
+
+// The pause ends when the idle connection has been reset. If that took pause_time, the other two would be lost.
+func TestAFailoverResetsOnlyIdleHTTPConnectionsAtOnce(t *testing.T) {
+	s := newSite(t)
+	s.conf = strings.Replace(briefly(pairConf("")), "[proxy]\n", "[proxy]\npause_time = '30s'\n", 1)
+	paused := s.pair()
+	s.untilLossless(other(paused))
+	conns := s.keepAlives(3)
+	idle, sent, sending := conns[0], conns[1], conns[2]
+	s.until("the backup knows that they are idle", func() (bool, string) {
+		st, err := s.status(other(paused))
+		return err == nil && st.Groups[0].Tickle.IdleReports >= len(conns), fmt.Sprint(err)
+	})
+
+	s.signalAll(paused, syscall.SIGSTOP)
+	s.must(sent.request("/")) // the paused host has it
+	s.must(s.hosts[paused].Isolate())
+	s.must(sending.request("/"))
+	idle.SetDeadline(time.Now().Add(testenv.Patience))
+	if _, err := idle.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("an idle connection: got %v, want a reset", err)
+	}
+	s.must(s.hosts[paused].Unisolate())
+	s.signalAll(paused, syscall.SIGCONT)
+	for _, c := range []*conn{sent, sending} {
+		if _, err := c.response(); err != nil {
+			t.Errorf("a request to a paused balancer: got %v, want its response", err)
+		}
+	}
 }
 
 // A keeper that is the first process of its namespace has the short lease of a container.
@@ -78,19 +111,32 @@ func TestAContainerThatIsFrozenBeyondItsLeaseKeepsItsConnections(t *testing.T) {
 	s.untilOwnedBy(other(frozen))
 }
 
+// beginRequest opens a connection that no takeover may reset as idle. The result ends its request, and reads the response.
+func (s *site) beginRequest() (finish func() error) {
+	c := s.keepAlives(1)[0]
+	_, err := fmt.Fprint(c, "GET / HTTP/1.1\r\n")
+	s.must(err)
+	return func() error {
+		c.SetDeadline(time.Now().Add(testenv.Patience))
+		fmt.Fprint(c, "Host: site\r\n\r\n") // the response shows an error
+		_, err := c.response()
+		return err
+	}
+}
+
 func TestEitherBalancerCanBeRebootedAfterAPause(t *testing.T) {
 	t.Parallel()
 	t.Run("the one that woke", func(t *testing.T) {
 		s := newSite(t)
-		woken := pausedPair(s, func() { s.keepAlives(1) })
+		woken := pausedPair(s, func() { s.beginRequest() })
 		followRebootAdvice(s, woken, "after a drain")
 	})
 	t.Run("the active one", func(t *testing.T) {
 		s := newSite(t)
-		var idle *conn
-		woken := pausedPair(s, func() { idle = s.keepAlives(1)[0] })
+		var finish func() error
+		woken := pausedPair(s, func() { finish = s.beginRequest() })
 		followRebootAdvice(s, other(woken), "after a handover")
-		if _, err := idle.get("/"); err != nil {
+		if err := finish(); err != nil {
 			t.Errorf("a connection from before the pause: got %v, want it kept", err)
 		}
 	})

@@ -251,7 +251,10 @@ type status struct {
 			At       time.Time
 			Why      string
 		} `json:"self_tests"`
-		Tickle   struct{ Told, Known, Sent int }
+		Tickle struct {
+			Told, Known, Sent int
+			IdleReports       int `json:"idle_reports"`
+		}
 		Forwards []struct {
 			Backends map[string]int
 			NoVIP    map[string]string `json:"no_vip"`

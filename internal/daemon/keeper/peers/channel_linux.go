@@ -213,7 +213,7 @@ func (c *Channel) readLoop(conn net.Conn, node string, boot uint64, f *frames) {
 		if errors.Is(err, errUnknownKind) {
 			continue
 		}
-		beside := t.Probe != nil || t.Clients != nil || t.Copies != nil || t.Reach != nil
+		beside := t.Probe != nil || t.Clients != nil || t.Idle != nil || t.Copies != nil || t.Reach != nil
 		if err == nil && beside {
 			err = c.loop.Bulk(ID{node, boot}, t)
 		}

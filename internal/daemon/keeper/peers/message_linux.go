@@ -32,7 +32,8 @@ import (
 //	and, for what a planned move must know about the sender,
 //	number of hardware addresses 1 · 6 each · number of addresses 1 · 16 each
 //
-// For the clients of a node that holds the VIPs, a batch of package handover follows. For a self-test:
+// For the clients of a node that holds the VIPs, and for those of them that are idle, a message of package handover follows.
+// For a self-test:
 //
 //	nonce 8 · request, or reply, of package handover; or the reason why there is none
 const (
@@ -48,6 +49,7 @@ const (
 	kindProbeReply   = 5
 	kindProbeFailed  = 6
 	kindReach        = 7 // only for a peer with Readiness.Probes
+	kindIdle         = 8
 
 	flagLossy = 1 << 0 // flags of a message
 
@@ -68,6 +70,7 @@ type Message struct {
 	Addrs     *PeerAddrs
 	Probe     *Probe
 	Clients   []byte // changes among the clients: a batch of package handover
+	Idle      []byte // which of them are idle: a message of package handover
 	Spread    *forward.Report
 	Readiness *Readiness
 	Offer     []byte     // what the sender serves, in all groups: see package readiness
@@ -116,6 +119,9 @@ func appendMessage(b []byte, t Message) []byte {
 	if t.Clients != nil {
 		return append(appendText(append(b, kindClients), t.Group), t.Clients...)
 	}
+	if t.Idle != nil {
+		return append(appendText(append(b, kindIdle), t.Group), t.Idle...)
+	}
 	if t.Reach != nil {
 		return append(appendText(append(b, kindReach), t.Group), t.Reach...)
 	}
@@ -155,6 +161,9 @@ func parseMessage(b []byte) (Message, error) {
 		t.Probe = r.probe(what)
 	case kindReach:
 		t.Reach = r.Bytes(r.Len())
+	case kindIdle:
+		t.Idle = r.Bytes(r.Len())
+		r.Require(len(t.Idle) > 0, ErrMalformed)
 	case kindClients:
 		t.Clients = r.Bytes(r.Len())
 		r.Require(len(t.Clients) > 0, ErrMalformed)

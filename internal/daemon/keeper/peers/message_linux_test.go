@@ -54,7 +54,7 @@ func aProbe(kind int) Message {
 var compareMessages = cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{})
 
 func TestTalkRoundTrip(t *testing.T) {
-	for _, want := range []Message{anElectionMessage(), somePeerAddrs(), someClients(), aProbe(1), aProbe(2), aProbe(3), aSpread(), aReadiness(), aVerdict(), {Group: "web", Readiness: &Readiness{Empty: true}}, {Group: "web", Readiness: &Readiness{VRRPSources: "fe80::1 10.0.0.1"}}, {Group: "web", Readiness: &Readiness{Probes: true}}, {Group: "web", Readiness: &Readiness{SharedPort: 256}}, {Group: "web", Reach: []byte("{}")}, someFlows(), someCopies()} {
+	for _, want := range []Message{anElectionMessage(), somePeerAddrs(), someClients(), {Group: "web", Idle: []byte{4}}, aProbe(1), aProbe(2), aProbe(3), aSpread(), aReadiness(), aVerdict(), {Group: "web", Readiness: &Readiness{Empty: true}}, {Group: "web", Readiness: &Readiness{VRRPSources: "fe80::1 10.0.0.1"}}, {Group: "web", Readiness: &Readiness{Probes: true}}, {Group: "web", Readiness: &Readiness{SharedPort: 256}}, {Group: "web", Reach: []byte("{}")}, someFlows(), someCopies()} {
 		got, err := parseMessage(appendMessage(nil, want))
 		if diff := cmp.Diff(want, got, compareMessages); err != nil || diff != "" {
 			t.Errorf("%v\n%s", err, diff)
@@ -103,6 +103,7 @@ func FuzzParseTalk(f *testing.F) {
 	f.Add(appendMessage(nil, anElectionMessage()))
 	f.Add(appendMessage(nil, somePeerAddrs()))
 	f.Add(appendMessage(nil, someClients()))
+	f.Add(appendMessage(nil, Message{Group: "web", Idle: []byte{4}}))
 	f.Add(appendMessage(nil, aSpread()))
 	f.Add(appendMessage(nil, aReadiness()))
 	f.Add(appendMessage(nil, someFlows()))

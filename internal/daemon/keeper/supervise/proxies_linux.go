@@ -283,6 +283,8 @@ func (d *Proxies) Message(ev children.Message, now time.Time) Sender {
 		}
 	case *ipc.Clients:
 		d.count(p, *m, now)
+	case *ipc.IdleChanges:
+		p.Send(&ipc.AwaitIdle{})
 	case *ipc.Link:
 		d.control.link(&p.Process, "")
 	case *ipc.FirstServed:
@@ -329,6 +331,9 @@ func (d *Proxies) sendServe(p *proxy) {
 func (d *Proxies) becomeReady(p *proxy, now time.Time) {
 	p.ready, p.readyAt = true, now
 	p.progress.restart(now)
+	if !p.otherBuild() {
+		p.Send(&ipc.AwaitIdle{})
+	}
 	d.stallBackoff.stalled = false // a proxy that stood still has been replaced, and has not recovered
 }
 

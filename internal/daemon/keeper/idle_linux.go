@@ -1,0 +1,107 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/internal/forward/handover"
+)
+
+// A browser keeps its connections, and would wait for proxy.pause_time after a failover. But most of them hold no request.
+// So a balancer tells its peers which of its HTTP connections are idle, and the peer that takes over resets these at once.
+// handover.IdleTable has the proof that no request is lost or run twice.
+
+const (
+	// idleAfter is how long a silent peer's host may take to answer the first ping. A host that answers may still serve, as
+	// when only its keeper was killed, so its idle connections are left alone.
+	idleAfter = 20 * time.Millisecond
+	// idleAnswerTime is how long a client may take to answer its tickle.
+	idleAnswerTime = time.Second
+	// inFlightTime is how long a request may be under way that a client has sent just before it got its reset.
+	inFlightTime = 10 * time.Second
+)
+
+// queueIdle passes a proxy's reports to publish. It never waits, since a report that is missing or out of date does no harm.
+func (c *clients) queueIdle(changes []ipc.IdleChange) {
+	select {
+	case c.idleChanges <- changes:
+	default:
+	}
+}
+
+// publishIdle sends the peers the reports on this group's connections.
+func (c *clients) publishIdle(t *publishState, ch *peers.Channel, changes []ipc.IdleChange) {
+	if c.openCollector(t) != nil { // the next list reports the error
+		return
+	}
+	for _, change := range changes {
+		flow := handover.Flow{Client: change.Client, Server: change.Server}
+		switch {
+		case !slices.Contains(c.vips, flow.Server.Addr()):
+		case change.Idle:
+			t.collector.SetIdle(handover.Idle{Flow: flow, Next: change.Next})
+		default:
+			t.collector.SetBusy(flow)
+		}
+	}
+	c.broadcast(t, ch, t.collector.Added())
+}
+
+// resetIdleSoon resets the idle connections of a peer in the background. silent ends when its host answers, or when it is
+// watched no more.
+func (g *group) resetIdleSoon(silent context.Context, node string) {
+	c := g.clients
+	g.node.goBackground(func(life context.Context) {
+		wait(silent, idleAfter)
+		idle := c.flows.Idle(node)
+		if len(idle) == 0 || !c.mayTickle(silent) {
+			return
+		}
+		table, err := c.host.openIdleTable(c.iface.current().Name, idle)
+		if err == nil {
+			defer table.Close()
+			defer wait(life, inFlightTime)
+			err = errors.Join(c.tickleIdle(silent, node, idle), table.Stop())
+		}
+		if err != nil {
+			c.log.Warn("idle connections of the silent balancer may wait for pause_time", "node", node, "err", err)
+		}
+	})
+}
+
+// tickleIdle tickles the clients once, and takes those that have been reset off the peer's list.
+func (c *clients) tickleIdle(silent context.Context, node string, idle []handover.Idle) error {
+	flows := make([]handover.Flow, len(idle))
+	for i := range idle {
+		flows[i] = idle[i].Flow
+	}
+	answers, err := handover.WatchAnswers(flows)
+	if err != nil {
+		return err
+	}
+	defer answers.Close()
+	_, err = c.tickleWithinBudget(silent, flows, synOnly)
+	wait(silent, idleAnswerTime)
+	reset := answers.Answered()
+	c.flows.Remove(node, reset)
+	c.mu.Lock()
+	c.count.Sent += uint64(len(reset))
+	c.mu.Unlock()
+	c.log.Info("reset the idle connections of the silent balancer", "node", node, "reset", len(reset), "of", len(idle))
+	if silent.Err() != nil { // the tickles were stopped on purpose
+		return nil
+	}
+	return err
+}
+
+// wait returns after d, or when ctx ends.
+func wait(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}
