@@ -549,7 +549,11 @@ func (m *migration) follow(heading string, from, to int) {
 // negative.
 func (m *migration) loses(what string, most int, f func()) {
 	m.t.Helper()
-	tally := m.load(f)
+	timeout := loadTimeout
+	if most < 0 { // a request that is under way when keepalived gives up the VIP gets no answer
+		timeout = 5 * time.Second
+	}
+	tally := m.loadWithin(timeout, f)
 	m.t.Logf("%s: %d of %d requests failed %v, the slowest took %v", what, tally.Failed, tally.Requests, tally.Kinds, tally.Slowest)
 	if most >= 0 && tally.Failed > most {
 		m.t.Errorf("%s: %d of %d requests failed: %v; want %d at most", what, tally.Failed, tally.Requests, tally.Kinds, most)
