@@ -85,6 +85,11 @@ var subcommands = []subcommand{
 		defaults: options{n: 3, duration: time.Minute, scenarios: listenerScenarios},
 		peers:    []string{"keepalived"}, needs: func(options) error { return kit.Missing() }, run: measureListeners,
 	},
+	{
+		name: "browsers", flags: "n scenario peer logs tandem before",
+		defaults: options{n: 3, scenarios: browsingScenarios},
+		peers:    []string{"keepalived"}, needs: func(options) error { return kit.Missing() }, run: measureBrowsers,
+	},
 	{name: "copies", flags: "json n tandem", defaults: options{n: 1}, run: measureCopies},
 	{name: "soak", flags: "json minutes seed logs tandem", defaults: options{minutes: 30}, run: soak},
 	{

@@ -4,9 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/test/kit"
@@ -16,16 +13,9 @@ var listenerScenarios = []string{"power-loss", "power-loss-ipv6", "drain", "drai
 
 // measureListeners prints when WebSockets behind a router learn that their connections have ended.
 func measureListeners(ctx context.Context, o options, out, _ io.Writer) error {
-	contenders := []contender{{"Tandem", tandemPath()}}
-	if slices.Contains(o.peers, "keepalived") {
-		contenders = append(contenders, contender{"keepalived+HAProxy", ""})
-	}
-	if o.before != "" {
-		contenders = append(contenders, contender{"before", o.before})
-	}
 	fmt.Fprintf(out, "| scenario | pair | clients that know within %v | median, s | last, s |\n|---|---|---|---|---|\n", o.duration)
 	for _, scenario := range o.scenarios {
-		for _, c := range contenders {
+		for _, c := range o.contenders() {
 			seconds, err := playAudience(ctx, o, scenario, c)
 			if err != nil {
 				return fmt.Errorf("%s with %s: %w", scenario, c.name, err)
@@ -49,11 +39,8 @@ func playAudience(ctx context.Context, o options, scenario string, c contender) 
 		a.Fault, a.Proxy = kit.Handover(), "drain_time = '3s'"
 	}
 	for i := range o.n {
-		cfg := kit.Config{Tandem: c.binary}
-		if o.logs != "" {
-			cfg.Logs = filepath.Join(o.logs, scenario, fmt.Sprint(c.name, "-", i))
-		}
-		if cfg.Dir, err = os.MkdirTemp(os.Getenv(workVar), "site"); err != nil {
+		cfg, err := o.siteConfig(scenario, c, i)
+		if err != nil {
 			return nil, err
 		}
 		learnt, err := a.Play(ctx, cfg)

@@ -27,12 +27,14 @@ var insideVIP, insideHost = onInside(1), onInside(2)
 const insideDevice = "eth1"
 
 const (
-	sitePort     = 80
-	appPort      = 3000
-	shopPort     = 8080
-	shopAppPort  = 3001
-	feedPort     = 8081
-	clientNumber = 100
+	sitePort       = 80
+	appPort        = 3000
+	shopPort       = 8080
+	shopAppPort    = 3001
+	feedPort       = 8081
+	browserPort    = 8082
+	browserTLSPort = 8443
+	clientNumber   = 100
 )
 
 // A Server is the program on the backends.
@@ -64,8 +66,9 @@ type Setup struct {
 	TwoNetworks bool // the backends and Tandem's join are on a second one
 	Inside      bool // the balancers are the gateway of a second one, in place of TwoNetworks
 
-	IPv6 bool // there is a VIP of IPv6, too, until a balancer reboots
-	Feed bool // the site has the frontend that an Audience listens to
+	IPv6     bool // there is a VIP of IPv6, too, until a balancer reboots
+	Feed     bool // the site has the frontend that an Audience listens to
+	Browsers bool // it has the frontends of a Browsing
 
 	InOrder bool // the second balancer starts when the first has the VIP
 
@@ -156,6 +159,10 @@ maxconn = %d
 	if s.Feed {
 		fmt.Fprintf(&b, "[[frontend]]\nlisten = ':%d'\npool = 'feed'\n[pool.feed]\nbackends = ['%v:%[1]d']\n", feedPort, s.inner(21))
 	}
+	if s.Browsers {
+		fmt.Fprintf(&b, "[[frontend]]\nlisten = ':%d'\npool = 'shop'\n", browserPort)
+		fmt.Fprintf(&b, "[[frontend]]\nlisten = ':%d'\npool = 'shop'\ntls.certificates = ['site.pem']\n", browserTLSPort)
+	}
 	if s.IPv6 {
 		fmt.Fprintf(&b, "[[vip]]\naddress = '%v'\n", vip6)
 	}
@@ -205,6 +212,9 @@ listen site
 	fmt.Fprintf(&b, "listen shop\n\tmode http\n\tbind :%d\n\toption httpchk GET /healthz\n", shopPort)
 	for i := range s.Backends {
 		fmt.Fprintf(&b, "\tserver web%d %v:%d check\n", i+1, s.inner(21+i), shopAppPort)
+	}
+	if s.Browsers {
+		fmt.Fprintf(&b, "\tbind :::%d v4v6\n\tbind :::%d v4v6 ssl crt site.pem alpn h2,http/1.1\n", browserPort, browserTLSPort)
 	}
 	if s.Feed {
 		fmt.Fprintf(&b, "listen feed\n\tmode http\n\tbind :::%d v4v6\n\ttimeout tunnel 1h\n\tserver web1 %v:%[1]d\n", feedPort, s.inner(21))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/certtest"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -69,9 +70,10 @@ func (s *Site) build(cabled []string) (err error) {
 		}
 		s.backends = append(s.backends, m)
 	}
+	certificate := certtest.Issue(nil, "shop.example").File()
 	for i := range 2 {
 		m, err := s.addHost(fmt.Sprint("lb", i+1), 11+i, map[string]string{
-			"gossip.key": gossipKey, "balancer.key": balancerKey, "tandem.toml": s.Setup.tandemConf(),
+			"gossip.key": gossipKey, "balancer.key": balancerKey, "site.pem": certificate, "tandem.toml": s.Setup.tandemConf(),
 			"haproxy.cfg": s.Setup.haproxyConf(), "keepalived.conf": s.Setup.keepalivedConf(i),
 		})
 		if err != nil {

@@ -114,6 +114,8 @@ func (r *runner) run(ctx context.Context) (err error) {
 	if err := r.untilServed(ctx); err != nil {
 		return err
 	}
+	stopBrowsers := s.startBrowsers(ctx)
+	defer func() { r.countClicks(stopBrowsers(client.SlowClick)) }()
 	if _, err := s.wait(ctx, nil, warmUp, warmUp, r.tick); err != nil {
 		return err
 	}

@@ -29,6 +29,8 @@ type Fault struct {
 	ActiveBefore string `json:"active_before"` // the only owner just before; empty if there was not exactly one
 	ActiveAfter  string `json:"active_after"`  // the only owner at the window's end; empty likewise
 	MaxOwners    int    `json:"max_owners"`    // of the VIP at once
+	Clicks       int    `json:"clicks"`        // of the browsers, begun in the window
+	SlowClicks   int    `json:"slow_clicks"`   // of these, those that waited for more than a second, or failed
 
 	waited string       // what did not come within its deadline; empty if everything did
 	tally  client.Tally // the requests in detail

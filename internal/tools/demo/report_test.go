@@ -77,11 +77,11 @@ func TestTheJSONObjectHasTheAgreedForm(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = `{"balancers":2,"backends":3,"faults":[` +
-		`{"fault":"power-loss","outage_ms":93,"requests":610,"failed":45,"active_before":"lb1","active_after":"lb2","max_owners":1},` +
-		`{"fault":"power-back","outage_ms":9,"requests":610,"failed":0,"active_before":"lb2","active_after":"lb2","max_owners":1},` +
-		`{"fault":"app-stop","outage_ms":9,"requests":610,"failed":0,"active_before":"lb2","active_after":"lb2","max_owners":1},` +
-		`{"fault":"app-start","outage_ms":9,"requests":610,"failed":0,"active_before":"lb2","active_after":"lb2","max_owners":1},` +
-		`{"fault":"clean-shutdown","outage_ms":9,"requests":610,"failed":2,"active_before":"lb2","active_after":"lb1","max_owners":1}` +
+		`{"fault":"power-loss","outage_ms":93,"requests":610,"failed":45,"active_before":"lb1","active_after":"lb2","max_owners":1,"clicks":0,"slow_clicks":0},` +
+		`{"fault":"power-back","outage_ms":9,"requests":610,"failed":0,"active_before":"lb2","active_after":"lb2","max_owners":1,"clicks":0,"slow_clicks":0},` +
+		`{"fault":"app-stop","outage_ms":9,"requests":610,"failed":0,"active_before":"lb2","active_after":"lb2","max_owners":1,"clicks":0,"slow_clicks":0},` +
+		`{"fault":"app-start","outage_ms":9,"requests":610,"failed":0,"active_before":"lb2","active_after":"lb2","max_owners":1,"clicks":0,"slow_clicks":0},` +
+		`{"fault":"clean-shutdown","outage_ms":9,"requests":610,"failed":2,"active_before":"lb2","active_after":"lb1","max_owners":1,"clicks":0,"slow_clicks":0}` +
 		`],"ok":true}` + "\n"
 	if b.String() != want {
 		t.Errorf("got  %swant %s", b.String(), want)
@@ -108,15 +108,16 @@ func TestAPartOfAMillisecondOfOutageIsNotNone(t *testing.T) {
 func TestTheTableIsPlainWithoutColourAndNamesWhatIsWrong(t *testing.T) {
 	r := fine()
 	r.OK = true
+	r.Faults[0].Clicks, r.Faults[0].SlowClicks = 61, 4
 	var b bytes.Buffer
 	view{w: &b}.table(r)
 	const want = `
-fault              outage  requests  failed   active           owners at once   how they failed
-power-loss          93 ms       610      45   lb1 -> lb2       1                40 timeout, 5 unreachable
-power-back           9 ms       610       0   lb2              1
-app-stop             9 ms       610       0   lb2              1
-app-start            9 ms       610       0   lb2              1
-clean-shutdown       9 ms       610       2   lb2 -> lb1       1
+fault              outage  requests  failed  slow clicks   active       owners at once   how they failed
+power-loss          93 ms       610      45      4 of 61   lb1 -> lb2   1                40 timeout, 5 unreachable
+power-back           9 ms       610       0       0 of 0   lb2          1
+app-stop             9 ms       610       0       0 of 0   lb2          1
+app-start            9 ms       610       0       0 of 0   lb2          1
+clean-shutdown       9 ms       610       2       0 of 0   lb2 -> lb1   1
 
 ok: the site survived all of it
 `

@@ -26,7 +26,7 @@ func (v view) topology() {
 	box := func(r role) string { return fmt.Sprintf("%-20s", where(r)) }
 	v.line("")
 	v.line("                    %s   a GET on a new connection every 2 ms", v.ink.Bold("client "+clientAddr.Addr().String()))
-	v.line("                              |")
+	v.line("                              |             and %d browsers that keep their connections", browsers)
 	v.line("                    %s   the VIP: one balancer owns it at a time", v.ink.Cyan(fmt.Sprintf("%v:%d", vip, sitePort)))
 	v.line("                 .------------+------------.")
 	v.line("         %s      %s", v.ink.Green(box(balancers[0])), v.ink.Green(box(balancers[1])))
@@ -79,7 +79,7 @@ func (v view) live(at, length time.Duration, reqs []client.Request, active strin
 // table prints the result.
 func (v view) table(r Report) {
 	v.line("")
-	v.line("%s", v.ink.Bold(fmt.Sprintf("%-15s %9s %9s %7s   %-16s %s", "fault", "outage", "requests", "failed", "active", "owners at once   how they failed")))
+	v.line("%s", v.ink.Bold(fmt.Sprintf("%-15s %9s %9s %7s %12s   %-12s %s", "fault", "outage", "requests", "failed", "slow clicks", "active", "owners at once   how they failed")))
 	for _, f := range r.Faults {
 		failed := fmt.Sprintf("%7d", f.Failed)
 		if f.Failed > 0 && costsNothing(f.Name) {
@@ -93,7 +93,8 @@ func (v view) table(r Report) {
 		if f.MaxOwners != 1 {
 			owners = v.ink.Red(owners)
 		}
-		row := fmt.Sprintf("%-15s %s %9d %s   %-16s %s   %s", f.Name, outage, f.Requests, failed, move(f), owners, kinds(f.tally))
+		slow := fmt.Sprintf("%d of %d", f.SlowClicks, f.Clicks)
+		row := fmt.Sprintf("%-15s %s %9d %s %12s   %-12s %s   %s", f.Name, outage, f.Requests, failed, slow, move(f), owners, kinds(f.tally))
 		v.line("%s", strings.TrimRight(row, " "))
 	}
 	if r.onlyBusy(nil) {
