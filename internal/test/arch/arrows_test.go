@@ -87,7 +87,7 @@ var parts = []part{
 	{"internal/agent/protocol", nil, "agents and balancers both import it, and neither the other"},
 
 	{"internal/forward", imports("election admin/status forward/handover forward/dsr forward/nat forward/slots sys/nft"), "plans from the election's status, and applies the plan to the three kinds of table"},
-	{"internal/forward/handover", imports("sys/hostnet sys/sockdiag sys/nft forward/slots forward/segment forward/conntrack"), "tables towards peers; who gets a client is decided elsewhere"},
+	{"internal/forward/handover", imports("sys/cursor sys/hostnet sys/sockdiag sys/nft forward/slots forward/segment forward/conntrack"), "tables towards peers; who gets a client is decided elsewhere"},
 	{"internal/forward/dsr", imports("sys/hostnet sys/nft forward/slots forward/segment"), "tables towards backends; who gets a client is decided elsewhere"},
 	{"internal/forward/conntrack", nil, "reads and changes the kernel's connection tracking entries"},
 	{"internal/forward/nat", imports("sys/hostnet sys/nft sys/sockdiag forward/slots forward/conntrack forward/handover"), "tables that translate addresses; which backends are up is decided elsewhere"},
@@ -169,7 +169,7 @@ var parts = []part{
 	{"internal/test/e2e", imports("lab test/kit test/sessions forward/conntrack forward/handover forward/dsr sys/nft config"), "tests processes; of their packages it needs only the lists of a host's sockets, tables and tracked connections, and what a start would read"},
 	{"internal/test/guest", nil, "boots another kernel, and knows the tests only as programs"},
 	{"internal/test/ipctest", imports("daemon/ipc config/settings test/testenv"), "plays a process of a balancer"},
-	{"internal/test/kit", imports("lab vip test/testenv"), "a site, its faults and its clients, alike for Tandem and its peers"},
+	{"internal/test/kit", imports("lab vip test/certtest test/testenv"), "a site, its faults and its clients, alike for Tandem and its peers"},
 	{"internal/test/labtest", imports("lab test/testenv"), "ends a test that cannot have a lab"},
 	{"internal/test/mutate", nil, "runs tests against a changed source"},
 	{"internal/test/reachtest", imports("admin/status daemon/keeper/reach"), "hosts whose firewall is a function"},

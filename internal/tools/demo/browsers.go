@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	browsers = 100
+	browsers = 75
 	// clickPause is short enough for a balancer that stops to be rid of all browsers within windowMax.
-	clickPause = 2 * time.Second
+	clickPause = 1500 * time.Millisecond
 )
 
 // startBrowsers starts users who keep their connections. The result stops them, and returns their clicks.

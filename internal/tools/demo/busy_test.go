@@ -66,7 +66,7 @@ func TestAMachineThatIsTooBusyGetsOneSentenceAndNoOK(t *testing.T) {
 	var b bytes.Buffer
 	view{w: &b}.table(r)
 	const want = "\n\nno result: this machine is too busy for the demo: its client could not send 500 of 3050 requests on time; try again when less is running\n"
-	if !strings.HasSuffix(b.String(), "lb2 -> lb1       1"+want) || len(r.Verdict()) == 0 {
+	if !strings.HasSuffix(b.String(), "lb2 -> lb1   1"+want) || len(r.Verdict()) == 0 {
 		t.Errorf("the verdict is %q, and the table %s", r.Verdict(), b.String())
 	}
 }
