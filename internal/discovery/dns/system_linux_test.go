@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/miekg/dns"
-	"github.com/vishvananda/netlink"
 
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
@@ -24,6 +23,9 @@ func ownSystem(t *testing.T, resolvConf string) bool {
 	const inside = "TANDEM_TEST_OWN_SYSTEM"
 	if os.Getenv(inside) == "" {
 		testenv.NeedRoot(t, "replacing the resolver's files")
+		if _, err := exec.LookPath("ip"); err != nil {
+			testenv.Missing(t, "the program ip is missing: install iproute2")
+		}
 		t.Parallel()
 		self := exec.Command(os.Args[0], "-test.run=^"+strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^")+"$")
 		self.Env = append(os.Environ(), inside+"=1")
@@ -32,6 +34,9 @@ func ownSystem(t *testing.T, resolvConf string) bool {
 			t.Errorf("%v\n%s", err, out)
 		}
 		return false
+	}
+	if out, err := exec.Command("ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
 	}
 	etc := t.TempDir()
 	for name, text := range map[string]string{
@@ -42,9 +47,6 @@ func ownSystem(t *testing.T, resolvConf string) bool {
 		}
 	}
 	if err := syscall.Mount(etc, "/etc", "", syscall.MS_BIND, ""); err != nil {
-		t.Fatal(err)
-	}
-	if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 1}}); err != nil {
 		t.Fatal(err)
 	}
 	return true
