@@ -27,6 +27,7 @@ type Pool struct {
 	waiting      atomic.Int64 // requests in the queues of all loops
 	deferred     atomic.Int64 // those of them whose clients have given up
 	overtakes    atomic.Int64 // how many other requests have gone on since one was deferred, or a deferred one went on
+	turnAt       atomic.Int64 // when a request last got a place after a wait, by the clock of the loops
 	ejectRefused atomic.Uint64
 	keepsShare   atomic.Bool   // see KeepShare
 	carriesTCP   atomic.Bool   // it has had a TCP session, so a backup may be a second writer

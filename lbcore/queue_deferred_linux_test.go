@@ -16,9 +16,11 @@ type jam struct {
 	worker *rawConn
 }
 
-func newJam(t *testing.T, queue int) *jam {
+func newJam(t *testing.T, queue int) *jam { return newJamWithTimeout(t, queue, longQueueTimeout) }
+
+func newJamWithTimeout(t *testing.T, queue int, timeout time.Duration) *jam {
 	only, conns := heldBackend(t, "only")
-	j := &jam{testbed: newTestbed(t, one(only), oneLoop, maxconn(1, queue, longQueueTimeout))}
+	j := &jam{testbed: newTestbed(t, one(only), oneLoop, maxconn(1, queue, timeout))}
 	_, j.worker = j.keptConn(t, conns)
 	must(t, j.worker.SetDeadline(time.Now().Add(testenv.Patience)))
 	j.dial().send(post(0))
@@ -95,4 +97,46 @@ func TestAnAbandonedPOSTIsSentThoughOthersAlwaysWait(t *testing.T) {
 	j.wantOrder(sixteen[:10]...)
 	j.closeAfter(time.Second, j.queue("POST", "/later")) // the pool is overloaded, so the count begins anew
 	j.wantOrder(slices.Concat(sixteen, []string{"/left"}, sixteen, []string{"/later"})...)
+}
+
+// overtake lets n requests with a client take the place, each for three seconds.
+func (j *jam) overtake(n int) {
+	j.t.Helper()
+	for range n {
+		j.queue("POST", "/waits")
+		j.wantOrder("/waits")
+		testenv.Until(j.t, "the request is acknowledged", func() bool { return lbcore.Unacknowledged(j.Proxy) == 0 })
+		j.advance(3 * time.Second)
+	}
+}
+
+func TestAnAbandonedPOSTIsNotLostBecauseOthersWentFirst(t *testing.T) {
+	const timeout = 5 * time.Second
+	overtaken := func(t *testing.T, queue int) *jam {
+		j := newJamWithTimeout(t, queue, timeout)
+		j.closeAfter(time.Second, j.queue("POST", "/left"))
+		j.overtake(2)
+		return j
+	}
+	t.Run("the app catches up", func(t *testing.T) {
+		overtaken(t, 10).wantOrder("/left")
+	})
+	t.Run("the app hangs", func(t *testing.T) {
+		j := overtaken(t, 10)
+		j.after(timeout-3*time.Second, "the POST is given up", func() bool { return lbcore.Queued(j.Pool("web")) == 0 })
+	})
+	t.Run("newer ones need the room", func(t *testing.T) {
+		j := overtaken(t, 2)
+		j.closeAfter(time.Second, j.queue("POST", "/later"))
+		j.advance(100 * time.Millisecond)
+		j.wantOrder("/later")
+	})
+	t.Run("the overload goes on", func(t *testing.T) {
+		j := overtaken(t, 100)
+		for i := range 6 { // each takes 10 s, so the first POST has waited for 67 s in the end
+			j.closeAfter(time.Second, j.queue("POST", fmt.Sprint("/later", i)))
+			j.overtake(3)
+		}
+		j.wantOrder("/later0")
+	})
 }

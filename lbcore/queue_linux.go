@@ -26,6 +26,9 @@ type queueKey struct {
 // The count begins anew whenever a client gives up, since an overloaded pool needs every place to catch up.
 const maxOvertakes = 16
 
+// maxOvertime is how much longer than QueueTimeout a deferred request may wait; see queue.deadline.
+const maxOvertime = time.Minute
+
 // queueEntry is a request's place in a queue.
 type queueEntry struct {
 	queue      *queue // nil: the request does not wait
@@ -82,13 +85,13 @@ func (x *exchange) joinQueue(key queueKey, until time.Duration) {
 		prev.queued.next = x
 	} else {
 		q.first = x
-		x.w.Wheel.Set(&q.timer, q, until)
 	}
 	if next := x.queued.next; next != nil {
 		next.queued.prev = x
 	} else {
 		q.last = x
 	}
+	x.w.Wheel.Set(&q.timer, q, q.deadline())
 }
 
 // leaveQueue is called whenever the request stops waiting, for any reason.
@@ -158,6 +161,7 @@ func (q *queue) hasTurn() bool {
 
 // countTurn is called when a request of this queue has taken a place.
 func (q *queue) countTurn() {
+	q.pool.turnAt.Store(int64(q.w.Now()))
 	if q.deferred {
 		q.pool.overtakes.Store(0)
 	} else if q.pool.deferred.Load() > 0 {
@@ -165,9 +169,20 @@ func (q *queue) countTurn() {
 	}
 }
 
+// deadline returns when the first request is given up. A deferred request must not be lost because it has let others go
+// first, so its time counts from the last turn of any request. That holds only while the deferred queue has plenty of room,
+// because a full one leaves abandoned requests in the way of the others.
+func (q *queue) deadline() time.Duration {
+	until, cfg := q.first.queued.until, q.first.pool.cfg
+	if !q.deferred || q.pool.deferred.Load() > int64(*cfg.Queue/2) {
+		return until
+	}
+	return min(max(until, time.Duration(q.pool.turnAt.Load())+cfg.QueueTimeout), until+maxOvertime)
+}
+
 // Expired implements loop.Expirer.
 func (q *queue) Expired() {
-	for x := q.first; x != nil && x.queued.until <= q.w.Now(); x = q.first {
+	for x := q.first; x != nil && q.deadline() <= q.w.Now(); x = q.first {
 		c := x.c
 		x.leaveQueue()
 		q.pool.slots[q.w.slot].queueTimeout.Add(1)
@@ -177,7 +192,7 @@ func (q *queue) Expired() {
 		c.run()
 	}
 	if q.first != nil {
-		q.w.Wheel.Set(&q.timer, q, q.first.queued.until)
+		q.w.Wheel.Set(&q.timer, q, q.deadline())
 	}
 }
 
