@@ -37,7 +37,7 @@ type Table struct {
 // Open puts a table in force, in the calling thread's network namespace. When it returns, packets for the VIPs
 // go to the peer, unless they belong to this node's own connections or open new ones. Open needs CAP_NET_ADMIN.
 // It takes a millisecond, the 2 to 10 ms in which the kernel walks all its sockets, and 1.5 µs for each of this
-// node's own connections to the VIPs. Config.ListTracked adds up to 250 ms on a host that translates very many.
+// node's own connections to the VIPs. Config.ListTracked adds up to 250 ms on a host that tracks very many.
 // After an error, nothing is left in force. The error is ErrUnsupported if
 // the kernel cannot do it.
 //
