@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"crypto/tls"
 	"fmt"
 	"net/netip"
@@ -286,7 +287,7 @@ func (c *checker) sticky(pool string, raw *rawSticky) *settings.Sticky {
 	}
 	return &settings.Sticky{
 		Secure: strings.TrimPrefix(raw.Secure.V, "tls"), Domain: raw.Domain.V, Scripts: !raw.HTTPOnly.V,
-		Cookie: raw.Cookie.V, MaxAge: raw.MaxAge.V, SameSite: raw.SameSite.V, Secrets: secretsFor("tandem sticky cookies", c.cfg.Cluster.BalancerKeys),
+		Cookie: raw.Cookie.V, MaxAge: raw.MaxAge.V, SameSite: cmp.Or(raw.SameSite.V, "unset"), Secrets: secretsFor("tandem sticky cookies", c.cfg.Cluster.BalancerKeys),
 	}
 }
 
