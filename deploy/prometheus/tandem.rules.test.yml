@@ -282,6 +282,20 @@ tests:
           - exp_labels: {severity: critical, job: tandem, frontend: https}
             exp_annotations: {summary: "tandem: a certificate of frontend https expires in 1d 23h 30m 0s", action: "tandem status names it, and says why it was not renewed. It also says how to bring a renewed file into effect."}
 
+  # A certificate that lasts a day has six hours left, and is not renewed.
+  - name: short-lived certificate
+    interval: 1m
+    input_series:
+      - {series: 'tandem_certificate_expiry_time_seconds{job="tandem",instance="lb1",frontend="https"}', values: "21600x200"}
+      - {series: 'tandem_certificate_urgent_time_seconds{job="tandem",instance="lb1",frontend="https"}', values: "7200x200"}
+    alert_rule_test:
+      - {eval_time: 2h, alertname: TandemCertificateEnds, exp_alerts: []}
+      - eval_time: 150m
+        alertname: TandemCertificateEnds
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tandem, frontend: https}
+            exp_annotations: {summary: "tandem: a certificate of frontend https expires in 3h 30m 0s", action: "tandem status names it, and says why it was not renewed. It also says how to bring a renewed file into effect."}
+
   # A rehearsal that systemd repeats found something, and a balancer on which none was ever ordered says nothing.
   - name: rehearsal
     interval: 1m

@@ -236,8 +236,9 @@ groups:
           summary: "{{ $labels.job }}: no backend of pool {{ $labels.pool }} is up"
           action: "tandem status --verbose shows the last check of each; tandem members who has left."
 
+      # A certificate that lasts less than twelve days counts only in the last sixth of its life.
       - alert: TandemCertificateEnds
-        expr: min by (job, frontend) (tandem_certificate_expiry_time_seconds > 0) - time() < 2 * 86400
+        expr: min by (job, frontend) (tandem_certificate_expiry_time_seconds > 0 unless tandem_certificate_urgent_time_seconds > time()) - time() < 2 * 86400
         for: 10m
         labels: {severity: critical}
         annotations:

@@ -198,14 +198,12 @@ var certificateFamilies = []family{
 	perExpiry("tandem_certificate_file_due_time_seconds", "When that file should have been renewed, as Unix time.", func(e status.Expiry) float64 { return unix(e.Due) }),
 	{
 		"tandem_certificate_expiry_time_seconds", gauge, "When the first of a frontend's certificates expires, as Unix time.", labels("frontend"),
-		eachCertificates(func(all []status.Certificate) float64 {
-			first := 0.0
-			for _, c := range all {
-				if end := unix(c.NotAfter); end > 0 && (first == 0 || end < first) {
-					first = end
-				}
-			}
-			return first
+		firstCertificate(func(c status.Certificate) time.Time { return c.NotAfter }),
+	},
+	{
+		"tandem_certificate_urgent_time_seconds", gauge, "When the first of them has only two days left, or a sixth of its life if that is less, as Unix time.", labels("frontend"),
+		firstCertificate(func(c status.Certificate) time.Time {
+			return c.NotAfter.Add(-min(48*time.Hour, c.NotAfter.Sub(c.NotBefore)/6)) // renewal is due when a third is left
 		}),
 	},
 	{
@@ -228,6 +226,18 @@ func perExpiry(name, help string, value func(status.Expiry) float64) family {
 			add(value(e), e.Kind, e.File)
 		}
 	}}
+}
+
+// firstCertificate gives each frontend the earliest time of its certificates, or 0 if none is issued yet.
+func firstCertificate(timeOf func(status.Certificate) time.Time) func(*status.Status, func(float64, ...string)) {
+	return eachCertificates(func(all []status.Certificate) (first float64) {
+		for _, c := range all {
+			if at := unix(timeOf(c)); !c.NotAfter.IsZero() && (first == 0 || at < first) {
+				first = at
+			}
+		}
+		return first
+	})
 }
 
 func eachCertificates(value func([]status.Certificate) float64) func(*status.Status, func(float64, ...string)) {

@@ -79,7 +79,7 @@ type Certificate struct {
 	NotAfter time.Time `json:"not_after"`
 	Ordered  *Ordered  `json:"ordered,omitempty"` // nil: it comes from a file
 
-	NotBefore time.Time `json:"not_before,omitzero"` // of one from a file
+	NotBefore time.Time `json:"not_before,omitzero"` // zero: it is not issued yet
 	Flaw      string    `json:"flaw,omitempty"`      // why clients may refuse it, apart from its dates, as a clause
 }
 

@@ -193,7 +193,7 @@ func (p *process) state(name string) status.Certificate {
 	e := p.store.Names[name]
 	s := status.Certificate{Names: []string{name}, Ordered: &status.Ordered{Authority: p.cfg.Authority, Error: e.Plan.Error, Stage: e.Plan.Stage, Failures: e.Plan.Failures}}
 	if c := e.Certificate; c != nil {
-		s.NotAfter = c.NotAfter
+		s.NotBefore, s.NotAfter = c.NotBefore, c.NotAfter
 	}
 	if _, at := e.next(p.cfg.Authority, time.Now()); e.Plan.Failures > 0 {
 		s.Ordered.Next = at
