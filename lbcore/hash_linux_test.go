@@ -27,6 +27,33 @@ func TestAcquireChoosesTheBackendOfAClientsConnections(t *testing.T) {
 	}
 }
 
+func TestADrainMovesNoClientOfAnotherBackendOnTheSameHost(t *testing.T) {
+	var backends []lbcore.BackendConfig
+	for i := range 8 {
+		at := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, byte(1 + i/4)}), uint16(1+i))
+		backends = append(backends, lbcore.BackendConfig{ID: at.String(), Addr: at, Unchecked: true})
+	}
+	l := newTestbed(t, backends, policy("hash", lbcore.HashConfig{}))
+	pool := l.Pool(l.pool.Name)
+	owners := func() (ids []string) {
+		for i := range 250 {
+			lease, err := pool.Acquire(lbcore.SourceKey(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})))
+			must(t, err)
+			ids = append(ids, lease.Backend().ID())
+			lease.Done(nil)
+		}
+		return ids
+	}
+	before := owners()
+	backends[0].Drain = true
+	must(t, pool.Set(backends))
+	for i, id := range owners() {
+		if moved := id != before[i]; moved != (before[i] == backends[0].ID) {
+			t.Errorf("client %d was with %s, and is with %s", i, before[i], id)
+		}
+	}
+}
+
 // pathOf returns a path that the pool hashes to a backend.
 func (l *testbed) pathOf(id string) string {
 	for i := 0; ; i++ {
@@ -50,10 +77,13 @@ func TestAStrictHashWaitsForItsFullBackend(t *testing.T) {
 	busy.MaxConn = 1
 	l := newTestbed(t, append(namedBackends(t, 1), busy), policy("hash", lbcore.HashConfig{On: lbcore.HashPath, Strict: true}), longChecks, oneLoop,
 		func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.QueueTimeout = time.Minute })
-	path, first, second := l.pathOf("busy"), l.dial(), l.dial()
+	path, other, first, second := l.pathOf("busy"), l.pathOf("s0"), l.dial(), l.dial()
 	first.send("GET " + path + "?hold HTTP/1.1\r\nHost: a\r\n\r\n")
 	second.send("GET " + path + "?hold HTTP/1.1\r\nHost: a\r\n\r\n")
 	testenv.Until(t, "one request waits", func() bool { return l.poolState().Waiting == 1 })
+	if who := l.backendFor(other, ""); who != "s0" { // it passes the one that waits
+		t.Errorf("%s has answered", who)
+	}
 	close(release)
 	for _, c := range []*rawConn{first, second} {
 		if _, who := c.response(t, "GET"); who != "busy" {

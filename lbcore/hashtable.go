@@ -45,7 +45,7 @@ func (b *Backend) hashName() string {
 }
 
 // newMaglev makes the table for the backends in list. out are those that would be in it if they were up and did not drain.
-func newMaglev(list []*Backend, out ...*Backend) *maglev {
+func newMaglev(list, out []*Backend) *maglev {
 	t := &maglev{list: list}
 	seats := make(map[string][]seat, len(list))
 	for _, b := range list {

@@ -294,7 +294,7 @@ func named(n int, weight func(i int) int) []*Backend {
 }
 
 func hashOf(list []*Backend, factor int) Hash {
-	return Hash{table: newMaglev(list), factor: factor, load: new(loadCount)}
+	return Hash{table: newMaglev(list, nil), factor: factor, load: new(loadCount)}
 }
 
 func randomSeed(t *testing.T) *rand.Rand {

@@ -255,7 +255,7 @@ func (p *Pool) publish() {
 		v.avoidSuspects()
 	}
 	if p.cfg.Policy == "hash" {
-		v.policies = withTable(v.policies, newMaglev(v.avail))
+		v.policies = withTable(v.policies, newMaglev(v.avail, v.outOf(p.backends)))
 	}
 	p.view.Store(v)
 	p.outages.observe(len(v.avail) == 0, time.Now())

@@ -128,7 +128,7 @@ func (x *exchange) unlinkFromQueue() {
 }
 
 // maxSkipped bounds how many requests are passed over to find others that can go on. These are the ones that wait for
-// certain backends: for their own (sticky), or for those on which they were not tried yet.
+// certain backends: for their own (sticky, or a strict hash), or for those on which they were not tried yet.
 const maxSkipped = 256
 
 // serve sends waiting requests as long as there is room for them.
@@ -145,7 +145,7 @@ func (q *queue) serve() {
 			c := x.c
 			x.redispatch(got)
 			c.run()
-		case x.preferred == nil && len(x.tried) == 0:
+		case x.preferred == nil && len(x.tried) == 0 && !x.pool.cfg.Hash.Strict:
 			return // all backends are full, so no other request can go on either
 		default:
 			passed++
