@@ -33,7 +33,8 @@ func TestAClientWithNaglesRuleSpeaksRightAfterItsHandshake(t *testing.T) {
 	backend := rawBackend(t, "b", func(_ int, c *rawConn) { c.send("ok") })
 	for name, version := range map[string]uint16{"TLS 1.3": tls.VersionTLS13, "resumed TLS 1.2": tls.VersionTLS12} {
 		t.Run(name, func(t *testing.T) {
-			l := newTestbed(t, one(backend), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("a.test")}}),
+			server := &lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("a.test")}, TicketSecrets: [][]byte{make([]byte, 32)}}
+			l := newTestbed(t, one(backend), withTLS(server),
 				func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.Mode = lbcore.ModeTCP })
 			cfg := trusting(a, "a.test")
 			cfg.MaxVersion, cfg.ClientSessionCache = version, tls.NewLRUClientSessionCache(1)
@@ -48,6 +49,9 @@ func TestAClientWithNaglesRuleSpeaksRightAfterItsHandshake(t *testing.T) {
 				return time.Since(began)
 			}
 			exchange() // this makes the session
+			if !l.mustTLS(cfg).ConnectionState().DidResume {
+				t.Fatal("the session is not resumed")
+			}
 			testenv.Until(t, "the first bytes wait for no delayed ACK", func() bool { return exchange()+exchange()+exchange() < 35*time.Millisecond })
 		})
 	}
