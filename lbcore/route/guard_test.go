@@ -118,6 +118,18 @@ func TestProtect(t *testing.T) {
 			[]Rule{manage, closed, {Name: "keys", Prefixes: []string{"/admin/keys"}, Status: 403}},
 			map[string]string{"/manage/x": "manage", "/manage/keys": "keys"},
 		},
+		"a way to refused paths with an exception": {
+			[]Rule{{Name: "closed", Prefixes: []string{"/admin"}, NotPrefixes: []string{"/admin/public"}, Status: 403}, manage},
+			map[string]string{"/manage/x": "closed", "/manage/public/a": "manage"},
+		},
+		"a way to refused paths of which a rule admits some": {
+			[]Rule{{Name: "public", Prefixes: []string{"/admin/public"}}, closed, manage},
+			map[string]string{"/manage/x": "closed", "/manage/public/a": "manage"},
+		},
+		"a front controller behind an exception": {
+			[]Rule{{Name: "php", Regex: `\.php$`, NotPrefixes: []string{"/index.php"}, Status: 404}, {Name: "front", Regex: `^/(\w+)$`, Rewrite: "/$1.php"}},
+			map[string]string{"/about": "front", "/about.php": "php"},
+		},
 		"a way to paths that are refused to some": {
 			[]Rule{manage, {Name: "outside", Prefixes: []string{"/admin"}, NotSources: office, Status: 403}},
 			map[string]string{"/manage/x": "outside"},
@@ -293,6 +305,9 @@ func TestWhichRulesAreExemptFromAFilter(t *testing.T) {
 		"its own password by a filter": {"web", partner, []Filter{admin, password("/partner", "partner")}, true},
 		"the whole site's password":    {"web", partner, []Filter{admin, password("/", "guests")}, false},
 		"an allow list":                {"web", withPassword, []Filter{{Rule: Rule{Name: "a", Prefixes: []string{"/admin"}}, Allow: office}}, false},
+		"a refusal with an exception": {
+			"web", partner, []Filter{{Rule: Rule{Name: "a", Prefixes: []string{"/admin"}, NotPrefixes: []string{"/admin/partner/logo"}}, Deny: everybody}}, false,
+		},
 		"a front controller": {
 			"web", Rule{Regex: `^/(.*)$`, Rewrite: "/index.php/$1"}, []Filter{{Rule: Rule{Name: "a", Regex: `\.php(/|$)`}, Deny: everybody}}, true,
 		},

@@ -110,6 +110,22 @@ func (w rewriter) isNamedBy(g *guard) bool {
 // leadsInto reports whether the rule's fixed text puts all its requests under a guard, whatever the client asks for.
 func (w rewriter) leadsInto(g *guard) bool { return every(w.after, g.coversSample) }
 
+// leadsAbove reports whether the rule's fixed text names a folder in which some paths of c lie, so that a client can choose
+// these. The root does not count, since the paths of every rule lie in it.
+func (w rewriter) leadsAbove(c rule) bool {
+	folder, chosen := strings.TrimSuffix(w.ReplacePrefix, "/")+"/", true
+	if w.rewrite != nil {
+		folder, _, chosen = strings.Cut(w.Rewrite, "$")
+	}
+	inFolder := func(s sample) bool { return strings.HasPrefix(string(s.path), folder) }
+	return chosen && len(folder) > 1 && c.byPath && slices.ContainsFunc(c.samplePaths(), inFolder)
+}
+
+// leadsOnlyInto is leadsInto, unless the guard excepts some of the paths to which the rule leads.
+func (w rewriter) leadsOnlyInto(g *guard) bool {
+	return w.leadsInto(g) && !slices.ContainsFunc(g.others.except, w.leadsAbove)
+}
+
 // siteWith returns a rule for the hosts of w, or for those of the guard if w has none.
 func (w rewriter) siteWith(g *guard) *rule {
 	c := w.rule
@@ -161,9 +177,9 @@ func (t *Table) seesRewritten(w rewriter, k int, g *guard) bool {
 		return t.sharePool(w.rule, &t.rules[g.index])
 	}
 	admitsSome := func(c rule) bool {
-		return c.forwards() && every(w.after, c.fitsPath) && c.withoutPaths().overlaps(w.withoutPaths())
+		return c.forwards() && (every(w.after, c.fitsPath) || w.leadsAbove(c)) && c.withoutPaths().overlaps(w.withoutPaths())
 	}
-	if w.leadsInto(g) && w.meetsWhole(g) && !slices.ContainsFunc(t.rules[:k], admitsSome) {
+	if w.leadsOnlyInto(g) && w.meetsWhole(g) && !slices.ContainsFunc(t.rules[:k], admitsSome) {
 		return false // nobody could use w
 	}
 	return t.leadsToPoolOf(w, g, t.rules[k].samplePaths())
@@ -219,8 +235,9 @@ func (t *Filters) AfterRewrite(rules *Table, i int) (set uint64) {
 			continue
 		}
 		f := &t.given[k]
-		locksOut := f.refusesAll() && w.meetsWhole(g) || password != "" && f.Auth != "" && f.Auth != password
-		if !(locksOut && w.leadsInto(g)) && (len(f.Pools) > 0 || rules.leadsToPoolOf(w, g, t.rules[k].samplePaths())) {
+		refusesAll := f.refusesAll() && w.meetsWhole(g) && w.leadsOnlyInto(g)
+		secondPassword := password != "" && f.Auth != "" && f.Auth != password && w.leadsInto(g)
+		if !refusesAll && !secondPassword && (len(f.Pools) > 0 || rules.leadsToPoolOf(w, g, t.rules[k].samplePaths())) {
 			set |= 1 << k
 		}
 	}
