@@ -6,11 +6,11 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// These addresses stand for any distant host. They are set aside for benchmarks (RFC 2544, RFC 5180), so hardly any host has
-// a route of their own for them.
+// These addresses stand for any distant host. They belong to nobody in particular (AS112, RFC 7534), and nothing is sent to
+// them. Addresses for documentation or benchmarks would not do, since routers often have blackhole routes for those.
 var (
-	Distant4 = netip.MustParseAddr("198.19.255.254")
-	Distant6 = netip.MustParseAddr("2001:2::1")
+	Distant4 = netip.MustParseAddr("192.175.48.254")
+	Distant6 = netip.MustParseAddr("2620:4f:8000::fe")
 )
 
 // NextHop is where a route leads.

@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"runtime"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -84,6 +85,10 @@ func TestOnlyTheMastersPortsAreListed(t *testing.T) {
 
 func TestEachNextHopOfTheInterfaceIsFound(t *testing.T) {
 	inHost(t, func(eth0 *hostnet.Link) (err error) {
+		for _, bogon := range []string{"198.18.0.0/15", "192.0.2.0/24", "2001:2::/48", "2001:db8::/32"} {
+			_, network, _ := net.ParseCIDR(bogon)
+			err = errors.Join(err, netlink.RouteAdd(&netlink.Route{Dst: network, Type: syscall.RTN_BLACKHOLE}))
+		}
 		for distant, gateways := range map[netip.Addr][]string{hostnet.Distant4: {"10.77.0.2", "10.77.0.3"}, hostnet.Distant6: {"fd77::2", "fd77::3"}} {
 			if got := hostnet.NextHops(distant, 0); got != nil {
 				t.Errorf("without a route: %v", got)
