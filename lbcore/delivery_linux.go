@@ -143,6 +143,7 @@ type pendingReset struct {
 	c       *client
 	since   time.Duration
 	timeout time.Duration // how long the client may take nothing
+	inOrder bool          // a client that takes all needs no reset
 }
 
 const (
@@ -161,7 +162,16 @@ func (c *client) resetAfterDelivery(timeout time.Duration) {
 	c.dropExchange()
 	c.phase = phaseCut
 	c.w.ResetLater(int(c.fd)) // whatever closes it from now on
-	(&pendingReset{c, c.w.Now(), timeout}).Expired()
+	(&pendingReset{c: c, since: c.w.Now(), timeout: timeout}).Expired()
+}
+
+// closeAfterDelivery ends a connection whose client can tell by itself that its response was cut. It resets one that takes
+// nothing, since the kernel would otherwise go on sending for minutes, and hold up a drain.
+func (c *client) closeAfterDelivery(timeout time.Duration) {
+	c.dropExchange()
+	c.phase = phaseCut
+	c.w.CloseWrite(int(c.fd))
+	(&pendingReset{c: c, since: c.w.Now(), timeout: timeout, inOrder: true}).Expired()
 }
 
 // Expired implements loop.Expirer.
@@ -172,11 +182,14 @@ func (r *pendingReset) Expired() {
 	if c.draining() || c.f.retired.Load() {
 		timeout = min(timeout, cutStall)
 	}
-	if q := loop.SendQueueOf(fd); q.Undelivered > 0 && q.Stalled < timeout {
+	switch q := loop.SendQueueOf(fd); {
+	case q.Undelivered > 0 && q.Stalled < timeout:
 		c.w.Wheel.Set(&c.timer, r, now+min(max(minResetCheck, (now-r.since)/checksPerTimeout), maxResetCheck))
-		return
+	case q.Undelivered == 0 && r.inOrder:
+		c.close()
+	default:
+		c.resetNow()
 	}
-	c.resetNow()
 }
 
 // drainBeforeReset reads and drops what a client sends in phaseCut.

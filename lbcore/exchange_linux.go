@@ -253,10 +253,13 @@ func (x *exchange) fail(status int) {
 	x.dropUpstream()
 	if x.responseStarted {
 		x.c.count().cut.Add(1)
-		if x.toClient.framing == http1.UntilClose && x.c.via.stream == nil { // only a reset tells that the response is not whole
-			x.c.resetAfterDelivery(x.c.timeouts().Client)
-		} else {
-			x.c.close()
+		switch c := x.c; {
+		case c.via.stream != nil:
+			c.close()
+		case x.toClient.framing == http1.UntilClose: // only a reset tells that the response is not whole
+			c.resetAfterDelivery(c.timeouts().Client)
+		default:
+			c.closeAfterDelivery(c.timeouts().Client)
 		}
 		return
 	}

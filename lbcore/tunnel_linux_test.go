@@ -635,6 +635,34 @@ func TestAResetWaitsForWhatIsUnderWayToTheClient(t *testing.T) {
 	}
 }
 
+func TestACutResponseWithALengthHoldsUpNoDrain(t *testing.T) {
+	for _, reads := range []bool{true, false} {
+		t.Run(fmt.Sprint("the client reads: ", reads), func(t *testing.T) {
+			t.Parallel()
+			backend, conns := heldBackend(t, "b")
+			l := newTestbed(t, one(backend))
+			c := l.dial()
+			c.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+			app := <-conns
+			app.send("HTTP/1.1 200 OK\r\nContent-Length: 999999999\r\n\r\n")
+			sent := l.sendUntilBehind(app)
+			testenv.Until(t, "the kernel has taken all", func() bool { return int64(l.counters().BytesOut) > sent })
+			app.reset()
+			testenv.Until(t, "the response is cut", func() bool { return l.counters().Errors.Cut == 1 })
+			l.Drain()
+			if reads {
+				if n, err := io.Copy(io.Discard, c.r); err != nil || n < sent {
+					t.Errorf("got %d of %d bytes, and then %v; want all, and an orderly end", n, sent, err)
+				}
+			} else {
+				testenv.Until(t, "it has stalled", func() bool { return lbcore.ClientHasStalled(l.Proxy) })
+				testenv.Until(t, "it is reset", func() bool { l.advance(time.Second); return c.hungUp() })
+			}
+			testenv.Until(t, "the drain ends", func() bool { l.advance(time.Second); return l.Connections().Total == 0 })
+		})
+	}
+}
+
 func TestATCPConnectionWithoutABackendIsResetAndOneThatFailsIsMoved(t *testing.T) {
 	l := newTestbed(t, nil, tcpMode)
 	l.wantReset()
