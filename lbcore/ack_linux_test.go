@@ -65,6 +65,7 @@ func TestHTTP1MessagesInPartsWaitForNoDelayedACK(t *testing.T) {
 		}
 	}
 	for name, tc := range map[string]struct{ request, response []string }{
+		"the head of a request":  {[]string{post[:17], post[17:] + "ab"}, []string{ok + "ab"}},
 		"the body of a request":  {[]string{post, "a", "b"}, []string{ok + "ab"}},
 		"the body of a response": {[]string{post + "ab"}, []string{ok, "a", "b"}},
 		"the head of a response": {[]string{post + "ab"}, []string{ok[:17], ok[17:] + "ab"}},

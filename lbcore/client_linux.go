@@ -284,6 +284,7 @@ func (c *client) parse(buf []byte) bool {
 		if len(x.in) == 0 {
 			x.in = append(c.w.get(len(buf)+smallBuffer/4), buf...)
 		}
+		c.w.Acknowledge(int(c.fd)) // a client without TCP_NODELAY may be holding the rest back
 		return c.readable
 	}
 	c.phase = phaseBusy
