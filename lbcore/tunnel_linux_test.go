@@ -645,8 +645,9 @@ func TestACutResponseWithALengthHoldsUpNoDrain(t *testing.T) {
 			c.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 			app := <-conns
 			app.send("HTTP/1.1 200 OK\r\nContent-Length: 999999999\r\n\r\n")
-			sent := l.sendUntilBehind(app)
-			testenv.Until(t, "the kernel has taken all", func() bool { return int64(l.counters().BytesOut) > sent })
+			const sent = 256 << 10 // more than the client's kernel takes, and less than the proxy's
+			app.send(strings.Repeat("x", sent))
+			testenv.Until(t, "the kernel has taken all", func() bool { return l.counters().BytesOut > sent })
 			app.reset()
 			testenv.Until(t, "the response is cut", func() bool { return l.counters().Errors.Cut == 1 })
 			l.Drain()
