@@ -635,7 +635,7 @@ func TestAResetWaitsForWhatIsUnderWayToTheClient(t *testing.T) {
 	}
 }
 
-func TestACutResponseWithALengthHoldsUpNoDrain(t *testing.T) {
+func TestACutResponseHoldsUpNoDrain(t *testing.T) {
 	for _, reads := range []bool{true, false} {
 		t.Run(fmt.Sprint("the client reads: ", reads), func(t *testing.T) {
 			t.Parallel()
@@ -644,10 +644,9 @@ func TestACutResponseWithALengthHoldsUpNoDrain(t *testing.T) {
 			c := l.dial()
 			c.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 			app := <-conns
-			app.send("HTTP/1.1 200 OK\r\nContent-Length: 999999999\r\n\r\n")
-			const sent = 256 << 10 // more than the client's kernel takes, and less than the proxy's
-			app.send(strings.Repeat("x", sent))
-			testenv.Until(t, "the kernel has taken all", func() bool { return l.counters().BytesOut > sent })
+			app.send("HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\nfffffff\r\n")
+			sent := l.sendUntilBehind(app)
+			testenv.Until(t, "the kernel has taken all", func() bool { return int64(l.counters().BytesOut) > sent })
 			app.reset()
 			testenv.Until(t, "the response is cut", func() bool { return l.counters().Errors.Cut == 1 })
 			l.Drain()
