@@ -21,6 +21,8 @@ const (
 	idleAfter = 20 * time.Millisecond
 	// idleAnswerTime is how long a client may take to answer its tickle.
 	idleAnswerTime = time.Second
+	// lastResetTime is how long this process may take to see a reset that the kernel has sent.
+	lastResetTime = 100 * time.Millisecond
 	// inFlightTime is how long a request may be under way that a client has sent just before it got its reset.
 	inFlightTime = 10 * time.Second
 )
@@ -61,20 +63,19 @@ func (g *group) resetIdleSoon(silent context.Context, node string) {
 		if len(idle) == 0 || !c.mayTickle(silent) {
 			return
 		}
-		table, err := c.host.openIdleTable(c.iface.current().Name, idle)
-		if err == nil {
-			defer table.Close()
-			defer wait(life, inFlightTime)
-			err = errors.Join(c.tickleIdle(silent, node, idle), table.Stop())
-		}
-		if err != nil {
+		if err := c.resetIdle(life, silent, node, idle); err != nil {
 			c.log.Warn("idle connections of the silent balancer may wait for pause_time", "node", node, "err", err)
 		}
 	})
 }
 
-// tickleIdle tickles the clients once, and takes those that have been reset off the peer's list.
-func (c *clients) tickleIdle(silent context.Context, node string, idle []handover.Idle) error {
+// resetIdle tickles the clients once, and takes those that have been reset off the peer's list.
+func (c *clients) resetIdle(life, silent context.Context, node string, idle []handover.Idle) error {
+	table, err := c.host.openIdleTable(c.iface.current().Name, idle)
+	if err != nil {
+		return err
+	}
+	defer table.Close()
 	flows := make([]handover.Flow, len(idle))
 	for i := range idle {
 		flows[i] = idle[i].Flow
@@ -83,17 +84,26 @@ func (c *clients) tickleIdle(silent context.Context, node string, idle []handove
 	if err != nil {
 		return err
 	}
-	defer answers.Close()
-	_, err = c.tickleWithinBudget(silent, flows, synOnly)
+	if _, err = c.tickleWithinBudget(silent, flows, synOnly); silent.Err() != nil {
+		err = nil // the tickles were stopped on purpose
+	}
 	wait(silent, idleAnswerTime)
+	err = errors.Join(err, table.Stop())
+	wait(life, lastResetTime)
+	answers.Close()
 	reset := answers.Answered()
+	if len(reset) == 0 {
+		// This host's firewall may drop the answers. Then the clients still count on their connections, whose packets the
+		// table would keep from a peer that resumes.
+		table.Close()
+	}
 	c.flows.Remove(node, reset)
 	c.mu.Lock()
 	c.count.Sent += uint64(len(reset))
 	c.mu.Unlock()
 	c.log.Info("reset the idle connections of the silent balancer", "node", node, "reset", len(reset), "of", len(idle))
-	if silent.Err() != nil { // the tickles were stopped on purpose
-		return nil
+	if len(reset) > 0 {
+		wait(life, inFlightTime)
 	}
 	return err
 }

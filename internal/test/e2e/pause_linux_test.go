@@ -77,6 +77,33 @@ func TestAFailoverResetsOnlyIdleHTTPConnectionsAtOnce(t *testing.T) {
 	}
 }
 
+// Many firewalls let only a SYN begin a connection. They drop a client's answer to the prompt, so nothing resets it.
+func TestAnIdleConnectionThatAFirewallKeepsFromItsResetGoesOnAfterAPause(t *testing.T) {
+	s := newSite(t)
+	s.conf = strings.Replace(briefly(pairConf("")), "[proxy]\n", "[proxy]\npause_time = '30s'\n", 1)
+	paused := s.pair()
+	backup := other(paused)
+	s.untilLossless(backup)
+	s.nft(backup, "table inet wall { chain in { type filter hook input priority 0; ip daddr "+vip.String()+" tcp flags != syn ct state new drop; }; }\n")
+	idle := s.keepAlives(1)[0]
+	s.until("the backup knows that it is idle", func() (bool, string) {
+		st, err := s.status(backup)
+		return err == nil && st.Groups[0].Tickle.IdleReports > 0, fmt.Sprint(err)
+	})
+
+	s.signalAll(paused, syscall.SIGSTOP)
+	s.must(s.hosts[paused].Isolate())
+	s.untilItLogs(backup, "reset the idle connections")
+	if tables := s.tables(backup); strings.Contains(tables, "idle") {
+		t.Errorf("a table keeps the packets of a client that it has not reset:\n%s", tables)
+	}
+	s.must(s.hosts[paused].Unisolate())
+	s.signalAll(paused, syscall.SIGCONT)
+	if _, err := idle.get("/"); err != nil {
+		t.Errorf("a request after the pause: got %v, want its response", err)
+	}
+}
+
 // A keeper that is the first process of its namespace has the short lease of a container.
 func TestAContainerThatIsFrozenBeyondItsLeaseKeepsItsConnections(t *testing.T) {
 	testenv.ForFullCI(t)
