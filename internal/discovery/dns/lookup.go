@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +20,9 @@ import (
 
 // hostsTTL is the time to live of an address from the hosts file.
 const hostsTTL = 10 * time.Second
+
+// datagramSize is the longest answer by UDP. It fits into one packet on every path.
+const datagramSize = 1232
 
 // A lookup is one call of Go's resolver. It stands between that and the name servers, and so sees what the resolver
 // does not report.
@@ -57,6 +61,9 @@ func (l *lookup) resolver() *net.Resolver { return &net.Resolver{PreferGo: true,
 // addresses looks up IPv4 and IPv6 addresses; one kind is enough.
 func (l *lookup) addresses() (a discovery.Answer, _ error) {
 	addrs, err := l.resolver().LookupNetIP(l.ctx, "ip", l.name)
+	if err != nil && !l.hasAsked() {
+		addrs, err = l.askDirectly()
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err != nil {
@@ -68,6 +75,50 @@ func (l *lookup) addresses() (a discovery.Answer, _ error) {
 	name, ttl := l.found()
 	a.TTL, a.No4, a.No6 = ttl, l.failure(name, dns.TypeA) != nil, l.failure(name, dns.TypeAAAA) != nil
 	return a, nil
+}
+
+func (l *lookup) hasAsked() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.questions) > 0
+}
+
+// askDirectly asks the name servers for addresses. Go's resolver does not if nsswitch.conf says "hosts: files".
+func (l *lookup) askDirectly() (addrs []netip.Addr, _ error) {
+	how, names := l.transport("udp", "127.0.0.1:53", 0), []string{l.name + "."}
+	if config, err := dns.ClientConfigFromFile(resolvConf); err == nil && !l.exact {
+		names = config.NameList(l.name)
+	}
+	for _, name := range names {
+		if _, valid := dns.IsDomainName(name); !valid { // "search ." yields a name with two dots at its end
+			continue
+		}
+		for _, kind := range []uint16{dns.TypeA, dns.TypeAAAA} {
+			if a, err := l.answer(new(dns.Msg).SetQuestion(name, kind).SetEdns0(datagramSize, false), how); err == nil {
+				addrs = append(addrs, addressesIn(a)...)
+			}
+		}
+		if len(addrs) > 0 {
+			return addrs, nil
+		}
+	}
+	return nil, discovery.ErrNone // whyNone knows which questions have failed
+}
+
+func addressesIn(a *dns.Msg) (addrs []netip.Addr) {
+	for _, rr := range a.Answer {
+		var ip net.IP
+		switch x := rr.(type) {
+		case *dns.A:
+			ip = x.A
+		case *dns.AAAA:
+			ip = x.AAAA
+		}
+		if addr, ok := netip.AddrFromSlice(ip); ok {
+			addrs = append(addrs, addr)
+		}
+	}
+	return addrs
 }
 
 // services looks up SRV records, and returns them by rising priority.
@@ -193,14 +244,20 @@ func (l *lookup) answer(query *dns.Msg, how transport) (*dns.Msg, error) {
 
 // dial is called by Go's resolver for each query. The deadline of ctx is the system's timeout for one.
 func (l *lookup) dial(ctx context.Context, network, server string) (net.Conn, error) {
-	how := transport{servers: l.servers, network: network}
+	var timeout time.Duration
 	if deadline, ok := ctx.Deadline(); ok {
-		how.timeout = time.Until(deadline)
+		timeout = time.Until(deadline)
 	}
-	if len(how.servers) == 0 {
-		how.servers = systemServers(server)
-	}
+	how := l.transport(network, server, timeout)
 	return &resolverConn{answer: func(query *dns.Msg) (*dns.Msg, error) { return l.answer(query, how) }}, nil
+}
+
+// transport takes what the system would use for a query. None of that applies to a pool's own servers.
+func (l *lookup) transport(network, server string, timeout time.Duration) transport {
+	if len(l.servers) > 0 {
+		return transport{servers: l.servers, network: "udp"}
+	}
+	return transport{servers: systemServers(server), network: network, timeout: timeout}
 }
 
 // resolverConn is what Go's resolver takes for a TCP connection to a name server. It carries one query.

@@ -28,7 +28,7 @@ const (
 
 var errSilent = errors.New("does not answer")
 
-// silent has a key for each silence that is known.
+// silent says for each silence whether it holds. It has no key for a server that is unknown so far.
 var silent sync.Map
 
 // silence names a server, and a type of question. Some servers ignore only those for AAAA.
@@ -40,10 +40,12 @@ type silence struct {
 // stragglers limits the queries that go on after another server has answered, to learn whether theirs is silent.
 var stragglers = make(chan struct{}, 64)
 
+const resolvConf = "/etc/resolv.conf"
+
 // systemServers returns the name servers of the system. Go's resolver names only one at a time, which is offered. That
 // is its default if the system has none.
 func systemServers(offered string) (servers []string) {
-	if config, err := dns.ClientConfigFromFile("/etc/resolv.conf"); err == nil {
+	if config, err := dns.ClientConfigFromFile(resolvConf); err == nil {
 		for _, s := range config.Servers {
 			if _, err := netip.ParseAddr(s); err == nil {
 				servers = append(servers, net.JoinHostPort(s, config.Port))
@@ -68,10 +70,11 @@ type reply struct {
 	server int // its index
 	msg    *dns.Msg
 	err    error
+
+	overtook bool // it counts though a server before it may still answer
 }
 
-// ask returns the first answer of a server. If that denies the name, it must wait for the servers before it, unless these
-// are silent. The error is errSilent only if all servers are.
+// ask returns the answer of the first server that is not silent. The error is errSilent only if all servers are.
 func (t transport) ask(ctx context.Context, query *dns.Msg) (*dns.Msg, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -98,39 +101,54 @@ func (t transport) ask(ctx context.Context, query *dns.Msg) (*dns.Msg, error) {
 				query := query.Copy()
 				running.Go(func() {
 					msg, err := t.askOne(queryCtx, t.servers[i], query)
-					came <- reply{i, msg, err}
+					came <- reply{server: i, msg: msg, err: err}
 				})
 				if isSilent(t.servers[i], kind) {
 					next.Reset(silentHeadStart)
 				}
 			}
 		}
-		switch r := t.choose(replies, kind); {
-		case r == nil:
-		case r.err == nil && t.network == "udp" && mayBeCut(r.msg):
-			return recheck(ctx, t.servers[r.server], query, r.msg), nil
-		default:
-			return r.msg, r.err
+		if r := t.choose(replies, kind); r != nil {
+			return t.finish(ctx, query, r)
 		}
 	}
+}
+
+// finish returns the whole answer of the reply that counts.
+func (t transport) finish(ctx context.Context, query *dns.Msg, r *reply) (*dns.Msg, error) {
+	a := r.msg
+	if r.err == nil && t.network == "udp" && mayBeCut(a) {
+		a = recheck(ctx, t.servers[r.server], query, a)
+	}
+	if r.overtook {
+		for _, rr := range a.Answer {
+			rr.Header().Ttl = 0
+		}
+	}
+	return a, r.err
 }
 
 func answered(r *reply) bool { return r != nil && r.err == nil }
 
 func isSilent(server string, kind uint16) bool {
-	_, is := silent.Load(silence{server, kind})
-	return is
+	is, _ := silent.Load(silence{server, kind})
+	return is == true
 }
 
 // choose returns the reply that counts, or nil if it may still come. replies has a place for each server that was asked.
+//
+// An answer waits for the servers before it, since these may have other addresses for the name. But a start must not wait
+// for a server that is down. So records overtake a server that is unknown so far, and then expire at once.
 func (t transport) choose(replies []*reply, kind uint16) *reply {
 	var failure *reply
-	awaited := false
+	awaited, unknown := false, false
 	for i, r := range replies {
 		switch {
 		case r == nil:
-			awaited = awaited || !isSilent(t.servers[i], kind)
-		case r.err == nil && (!awaited || !denies(r.msg)):
+			is, known := silent.Load(silence{t.servers[i], kind})
+			awaited, unknown = awaited || is == false, unknown || !known
+		case r.err == nil && !awaited && (!unknown || !denies(r.msg)):
+			r.overtook = unknown
 			return r
 		case r.err != nil && (failure == nil || errors.Is(failure.err, errSilent)):
 			failure = r
@@ -164,7 +182,7 @@ func (t transport) askOne(ctx context.Context, server string, query *dns.Msg) (*
 	late := time.AfterFunc(min(patience, timeout*9/10), func() { silent.Store(key, true) })
 	a, err := exchange(ctx, t.network, server, query, timeout)
 	if late.Stop() && a != nil {
-		silent.Delete(key)
+		silent.Store(key, false)
 	}
 	if err == nil && a.Rcode == dns.RcodeFormatError { // it may not know EDNS (RFC 6891, 7)
 		query.Extra = nil

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/miekg/dns"
 
@@ -191,5 +192,36 @@ func TestOddServers(t *testing.T) {
 				t.Errorf("%s, want %s", got, tc.want)
 			}
 		})
+	}
+}
+
+// The second server has the public address of the name, and the first answers only after it.
+func TestASlowServerCountsMoreThanALaterOneWithAnotherAddress(t *testing.T) {
+	t.Parallel()
+	var seen sync.Map
+	own := server(t, func(w dns.ResponseWriter, q *dns.Msg) {
+		if _, again := seen.LoadOrStore(q.Id, true); again || q.Question[0].Name == "quick.test." {
+			w.WriteMsg(from(q, "app.test. A 10.0.0.1", "quick.test. A 10.0.0.2"))
+		}
+	})
+	public := server(t, zone("app.test. A 192.0.2.1", "app.test. AAAA 2001:db8::1"))
+	r := Resolver{Servers: []string{own, public}}
+	if got := outcome(r.once(t.Context(), "quick.test")); got != "10.0.0.2" {
+		t.Fatal(got)
+	}
+	if got := outcome(r.once(t.Context(), "app.test")); got != "10.0.0.1" {
+		t.Error(got)
+	}
+}
+
+func TestAnAnswerThatOvertakesAnUnknownServerExpiresAtOnce(t *testing.T) {
+	t.Parallel()
+	r := Resolver{Servers: []string{server(t, mute), server(t, zone("app.test. 20 A 192.0.2.1"))}}
+	if a, err := r.once(t.Context(), "app.test"); err != nil || len(a.Targets) != 1 || a.TTL != 0 {
+		t.Errorf("at first: %+v, %v", a, err)
+	}
+	testenv.Until(t, "the first server counts as silent", func() bool { return isSilent(r.Servers[0], dns.TypeA) })
+	if a, err := r.once(t.Context(), "app.test"); err != nil || a.TTL != 20*time.Second {
+		t.Errorf("later: %+v, %v", a, err)
 	}
 }

@@ -163,3 +163,43 @@ func TestAWatchFollowsTheDomainThatHadItsName(t *testing.T) {
 		}
 	}
 }
+
+func TestNameServersAreAskedThoughNSSwitchOmitsThem(t *testing.T) {
+	if !ownSystem(t, "nameserver 127.0.0.53\nsearch b.test . a.test\n") {
+		return
+	}
+	if err := os.WriteFile("/etc/nsswitch.conf", []byte("hosts: files\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	serverAt(t, "127.0.0.53:53", failing(func(name string) bool { return name == "broken.test." }, zone(
+		"app.a.test. A 10.0.0.1", "app.a.test. AAAA fd00::1", "near. A 10.0.0.2", "_http._tcp.app.test. SRV 1 1 80 app.a.test.")))
+	for name, want := range map[string]string{
+		"app": "10.0.0.1 fd00::1", "app.": "none", "_http._tcp.app.test": "10.0.0.1 fd00::1", "near": "10.0.3.1", "gone": "none", "broken.test": "failure",
+	} {
+		if got := outcome(Resolver{}.once(t.Context(), name)); got != want {
+			t.Errorf("%s: %s, want %s", name, got, want)
+		}
+	}
+	own := Resolver{Servers: []string{server(t, zone("app. A 10.0.1.1", "db.a.test. A 10.0.1.2"))}}
+	for name, want := range map[string]string{"app": "10.0.1.1", "db": "none", "near": "10.0.3.1"} {
+		if got := outcome(own.once(t.Context(), name)); got != want {
+			t.Errorf("%s, with the pool's own server: %s, want %s", name, got, want)
+		}
+	}
+}
+
+func TestOwnServersAreAskedByUDPThoughTheSystemUsesTCP(t *testing.T) {
+	if !ownSystem(t, "nameserver 127.0.0.53\noptions use-vc\n") {
+		return
+	}
+	own := server(t, func(w dns.ResponseWriter, q *dns.Msg) {
+		if w.LocalAddr().Network() == "udp" {
+			w.WriteMsg(from(q, "app.test. A 10.0.0.1"))
+		} else {
+			w.Close()
+		}
+	})
+	if got := outcome(Resolver{Servers: []string{own}}.once(t.Context(), "app.test")); got != "10.0.0.1" {
+		t.Error(got)
+	}
+}
