@@ -271,6 +271,8 @@ func (x *exchange) upstreamClosed(errno syscall.Errno) {
 		x.failed(connClosed, err)
 	case !x.responseStarted:
 		x.failed(malformed, err)
+	case x.mayEndWithoutTrailers():
+		x.endWithoutTrailers()
 	case errno == 0 && x.toClient.body.EOF() == nil:
 		x.toClient.done = true
 		if x.toClient.framing == http1.Chunked {

@@ -28,6 +28,15 @@ func (x *exchange) expectResponseTrailers(body http1.Body) {
 	}
 }
 
+// mayEndWithoutTrailers reports whether the response is whole, although its backend has not ended the stream. A gRPC call
+// is not, since its trailers have the result.
+func (x *exchange) mayEndWithoutTrailers() bool {
+	return x.responseStarted && !x.grpc && x.toClient.body.LacksOnlyTrailers()
+}
+
+// endWithoutTrailers ends the response with an empty trailer section.
+func (x *exchange) endWithoutTrailers() { x.forwardResponse([]byte("\r\n")) }
+
 // passEnd tells the receiver's stream what is known of the end of a message with a length. Call it before the bytes that
 // frame has returned are written. It reports whether it has passed the end on.
 func (r *relay) passEnd(to *h2.Stream) bool {

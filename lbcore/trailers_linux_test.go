@@ -7,8 +7,11 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/net/http2"
+
+	"github.com/tandem-lb/tandem/lbcore"
 )
 
 // echoWithTrailers answers with the request's body, its length, and its trailer.
@@ -144,6 +147,49 @@ func TestAMessageWithALengthEndsWhenItsSenderEndsIt(t *testing.T) {
 			pass("request", client, func() *frames { backend = <-conns; return backend }, ":method", "POST", ":scheme", "http", ":authority", "x", ":path", "/")
 			pass("response", backend, func() *frames { return client }, ":status", "200")
 			l.stop()
+		}
+	}
+}
+
+func TestAWholeBodyCountsThoughItsBackendNeverEndsTheStream(t *testing.T) {
+	for why, stop := range map[string]func(*frames){
+		"reset":   func(f *frames) { _ = f.WriteRSTStream(1, http2.ErrCodeInternal); f.send() },
+		"closed":  func(f *frames) { _ = f.c.Close() },
+		"timeout": nil,
+	} {
+		for _, tc := range []struct{ kind, length, want string }{
+			{"text/plain", "3", "content-length=3 [abc] []"},
+			{"text/plain", "4", "content-length=4 [abc] reset"},
+			{"application/grpc", "3", "content-length=3 [abc] reset"},
+		} {
+			t.Run(why+" "+tc.kind+" "+tc.length, func(t *testing.T) {
+				t.Parallel()
+				passed := make(chan struct{})
+				l := newRealTimeTestbed(t, one(frameBackend(t, func(f *frames) {
+					f.message(0, nil)
+					f.head(1, false, ":status", "200", "content-length", tc.length)
+					_ = f.WriteData(1, false, []byte("abc"))
+					f.send()
+					select {
+					case <-passed:
+						if stop != nil {
+							stop(f)
+						}
+					case <-t.Context().Done():
+					}
+					<-t.Context().Done()
+				})), withHTTP2, toHTTP2, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+					if stop == nil {
+						p.Timeouts.Server = time.Second
+					}
+				})
+				client := l.dialFrames()
+				client.head(1, true, ":method", "POST", ":scheme", "http", ":authority", "x", ":path", "/", "content-type", tc.kind)
+				client.send()
+				if got := client.message(3, func() { close(passed) }); got != tc.want {
+					t.Errorf("%s, want %s", got, tc.want)
+				}
+			})
 		}
 	}
 }

@@ -457,6 +457,8 @@ func (u *upstream) Expired() {
 		u.failed(connectTimeout, errConnectTimeout)
 	case x.silenceCheckAt != 0 && !x.gotResponseByte && now < u.lastActivity+x.serverTimeout():
 		x.checkSilence()
+	case x.mayEndWithoutTrailers():
+		x.endWithoutTrailers()
 	default:
 		x.failed(serverTimeout, nil)
 	}

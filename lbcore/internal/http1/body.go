@@ -479,6 +479,11 @@ func (b *BodyReader) ExpectTrailers() { b.trailed, b.chunk.state = true, trailer
 // ExpectsTrailers reports whether ExpectTrailers was called.
 func (b *BodyReader) ExpectsTrailers() bool { return b.trailed }
 
+// LacksOnlyTrailers reports whether a body with a length is whole, and nothing of the trailers that it expects has come.
+func (b *BodyReader) LacksOnlyTrailers() bool {
+	return b.trailed && b.left == 0 && b.chunk.state == trailerStart && len(b.chunk.trailer) == 0
+}
+
 // Trailers returns the field lines that were kept, once Done is true: each name, colon, value, CRLF. They are
 // valid until Reset.
 func (b *BodyReader) Trailers() []byte { return b.chunk.trailer }
