@@ -85,7 +85,7 @@ var others = map[string]string{
 	"frontend.compression.algorithms": `["gzip"]`, "types": `["text/html"]`, "frontend.tls.names": `["other.example.com"]`, "email": `"other@example.com"`, "endpoint": `"http://127.0.0.1:4319"`, "directory": `"https://ca.example/"`, "dns": `["/bin/other"]`,
 	"error_pages": `["502=sorry.html"]`, "source_rate": `"7/m burst 9"`, "h2c": "",
 	"pool.web.check.grpc": "", "pool.web.check.ldap": "", "pool.rpc.check.grpc": "", "pool.redis.check.tls": "", "pool.web.check.method": `"POST"`, "headers": `["X-Other: b"]`,
-	"mysql": "", "postgres": "", "pool.resolvers.check.dns": `"other.example"`, "dns_type": `"MX"`,
+	"hash_strict": "", "mysql": "", "postgres": "", "pool.resolvers.check.dns": `"other.example"`, "dns_type": `"MX"`,
 	"vip.group": "", "vip.routes": `["10.9.0.0/16 via 192.168.42.1"]`, "groups": `[]`, "priorities": `["default=199"]`, "status_certificate": `"other.pem"`,
 	"syslog": `["udp://127.0.0.1"]`, "log_format": `"tcplog"`, "plain_pool": "", "trusted_header": `"X-Other"`, "pools": `["api"]`, "require_backends": `["web=3"]`, "nameservers": `["10.0.0.3"]`,
 	"format_request_headers": `["X-Other: %ci"]`, "format_response_headers": `["X-Other: %s"]`, "admins": `["other:$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy"]`,
