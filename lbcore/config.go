@@ -45,7 +45,7 @@ type Config struct {
 	// Proxy reads less ahead, compresses nothing, and forces garbage collections. Then it closes slow
 	// connections that have a backlog. If others fill the budget, it refuses new ones.
 	Memory func() MemoryLimits
-	// IdleChanges, if not nil, receives the HTTP connections that have been idle for 0.1 s, and those that are idle no more.
+	// IdleChanges, if not nil, receives the connections of browsers that have been idle for 0.1 s, and those that are idle no more.
 	// It needs a buffer. At most 2,560 changes are reported in a second, and none while the buffer is full. Listeners for
 	// Multipath TCP, which net.Listen makes by default, get no reports.
 	IdleChanges chan<- []IdleChange

@@ -2,10 +2,11 @@ package lbcore
 
 import "net/netip"
 
-// IdleChange says that an HTTP connection has become idle, or is idle no more. See [Config].IdleChanges.
+// IdleChange says that the connection of a browser has become idle, or is idle no more. See [Config].IdleChanges.
 //
 // A connection is idle if it has no request, the client has acknowledged every response, and no backend connection is kept
-// for this client alone. A server may end such a connection at any time.
+// for this client alone. A server may end such a connection at any time. Other clients are not reported, since many of
+// them fail a request that meets such an end, where a browser sends it again.
 //
 // A report can be out of date when it arrives. But as long as Next is the next sequence number that the client would send,
 // the client has sent nothing since. So another host can prove that it ends the connection without losing a request.

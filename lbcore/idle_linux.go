@@ -1,9 +1,11 @@
 package lbcore
 
 import (
+	"bytes"
 	"slices"
 	"time"
 
+	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
@@ -15,7 +17,7 @@ const (
 	idleChecks = 256
 )
 
-// idleWatch finds the connections of one loop that have become idle, or are idle no more.
+// idleWatch finds the connections of browsers, on one loop, that have become idle, or are idle no more.
 type idleWatch struct {
 	w       *worker
 	changes chan<- []IdleChange // nil: nothing is watched
@@ -28,18 +30,47 @@ type idleWatch struct {
 type idleState struct {
 	first    uint32 // the sequence number of the client's first byte
 	hasFirst bool
+	kind     clientKind
 	queued   bool
 	active   bool // it has had an event in this interval
 	reported bool // the last report has called it idle
 }
 
-// touch notes an event of a connection.
-func (iw *idleWatch) touch(c *client) {
-	if iw.changes == nil || c.via.stream != nil || c.via.h3 != nil {
+// clientKind is what the first request of a connection says about its client.
+type clientKind uint8
+
+const (
+	unknownClient clientKind = iota
+	browser
+	otherClient
+)
+
+// kindOfClient takes a client for a browser if it calls itself Mozilla, as all of them do. A proxy in front passes that
+// name on, but its connection also carries the requests of other clients.
+func kindOfClient(r *http1.Request) clientKind {
+	if bytes.HasPrefix(r.Get("user-agent"), []byte("Mozilla/")) && r.Get("x-forwarded-for") == nil && r.Get("forwarded") == nil && r.Get("via") == nil {
+		return browser
+	}
+	return otherClient
+}
+
+// noteRequest is called with each request of a connection, or of one of its streams.
+func (iw *idleWatch) noteRequest(c *client, r *http1.Request) {
+	if c = c.conn(); iw.changes == nil || c.via.h3 != nil {
 		return
 	}
 	if missing := int(c.fd) + 1 - len(iw.states); missing > 0 {
 		iw.states = append(iw.states, make([]idleState, missing)...)
+	}
+	if s := &iw.states[c.fd]; s.kind == unknownClient {
+		s.kind = kindOfClient(r)
+	}
+}
+
+// touch notes an event of a connection.
+func (iw *idleWatch) touch(c *client) {
+	if int(c.fd) >= len(iw.states) || iw.states[c.fd].kind != browser || c.via.stream != nil {
+		return
 	}
 	s := &iw.states[c.fd]
 	s.active = true
@@ -55,7 +86,7 @@ func (iw *idleWatch) touch(c *client) {
 
 // forget is called when a connection closes. That needs no report, since the kernel's list of sockets shows it.
 func (iw *idleWatch) forget(c *client) {
-	if c.via.h3 == nil && int(c.fd) < len(iw.states) {
+	if int(c.fd) < len(iw.states) {
 		iw.states[c.fd] = idleState{}
 	}
 }

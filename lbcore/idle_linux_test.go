@@ -64,7 +64,8 @@ func (b *idleBed) wantNoneIdle() {
 }
 
 const (
-	idleRequest  = "GET / HTTP/1.1\r\nHost: x\r\n\r\n"
+	browserHead  = "GET / HTTP/1.1\r\nHost: x\r\nUser-Agent: Mozilla/5.0\r\n"
+	idleRequest  = browserHead + "\r\n"
 	idleResponse = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
 )
 
@@ -90,7 +91,7 @@ func TestAReportOnAnIdleConnectionCountsEachByteOfTheClient(t *testing.T) {
 	}
 }
 
-func TestAConnectionThatHoldsAnythingIsNotIdle(t *testing.T) {
+func TestWhichConnectionsAreNotIdle(t *testing.T) {
 	answered := func(request, response string) func(*idleBed, *rawConn) {
 		return func(b *idleBed, c *rawConn) {
 			c.send(request)
@@ -101,15 +102,17 @@ func TestAConnectionThatHoldsAnythingIsNotIdle(t *testing.T) {
 		}
 	}
 	for name, begin := range map[string]func(*idleBed, *rawConn){
-		"half a head": func(_ *idleBed, c *rawConn) { c.send("GET / HT") },
-		"a request":   func(b *idleBed, c *rawConn) { c.send(idleRequest); <-b.backend },
+		"half a head":      answered(idleRequest+"GET / HT", idleResponse),
+		"no browser":       answered("GET / HTTP/1.1\r\nHost: x\r\nUser-Agent: python-requests/2.28\r\n\r\n", idleResponse),
+		"a proxy in front": answered(browserHead+"X-Forwarded-For: 192.0.2.1\r\n\r\n", idleResponse),
+		"a request":        func(b *idleBed, c *rawConn) { c.send(idleRequest); <-b.backend },
 		"an upload": func(b *idleBed, c *rawConn) {
-			c.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf")
+			c.send("POST / HTTP/1.1\r\nHost: x\r\nUser-Agent: Mozilla/5.0\r\nContent-Length: 9\r\n\r\nhalf")
 		},
 		"a stream": answered(idleRequest, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n"),
-		"a WebSocket": answered("GET / HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
+		"a WebSocket": answered(browserHead+"Connection: upgrade\r\nUpgrade: websocket\r\n\r\n",
 			"HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"),
-		"NTLM": answered("GET / HTTP/1.1\r\nHost: x\r\nAuthorization: NTLM TlRMTVNTUAABAAAA\r\n\r\n",
+		"NTLM": answered(browserHead+"Authorization: NTLM TlRMTVNTUAABAAAA\r\n\r\n",
 			"HTTP/1.1 401 No\r\nWWW-Authenticate: NTLM TlRMTVNTUAACAAAA\r\nContent-Length: 0\r\n\r\n"),
 		"a response that the client has not taken": func(b *idleBed, c *rawConn) {
 			const size = 256 << 10 // more than the client's kernel takes, and less than the proxy's
@@ -134,7 +137,7 @@ func TestAConnectionThatHoldsAnythingIsNotIdle(t *testing.T) {
 func TestHTTP2IsIdleOnlyWithoutAnyStream(t *testing.T) {
 	b := newIdleBed(t, withHTTP2)
 	f := b.dialFrames()
-	f.request(1, "GET", "/")
+	f.head(1, true, ":method", "GET", ":scheme", "http", ":authority", "x", ":path", "/", "user-agent", "Mozilla/5.0")
 	f.request(3, "GET", "/")
 	f.send()
 	backends := []*rawConn{<-b.backend, <-b.backend}
@@ -147,21 +150,27 @@ func TestHTTP2IsIdleOnlyWithoutAnyStream(t *testing.T) {
 	b.next(true)
 }
 
-// A browser opens connections before it needs them.
-func TestATLSConnectionIsIdleBeforeItsFirstRequest(t *testing.T) {
+func TestATLSConnectionIsIdleAfterItsResponse(t *testing.T) {
 	a := newAuthority(t)
 	b := newIdleBed(t, withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("a.example")}}))
-	b.mustTLS(trusting(a, "a.example"))
+	c := b.mustTLS(trusting(a, "a.example"))
+	c.send(idleRequest)
+	(<-b.backend).send(idleResponse)
+	c.response(t)
 	b.next(true)
 }
 
 func TestIdleConnectionsWaitForASlowReceiver(t *testing.T) {
-	b := newIdleBed(t, withHTTP2)
-	const many = 1000 // more than the rounds that fill the channel report
+	b := newIdleBed(t)
+	const many = 600 // more than the rounds that fill the channel report
 	for range many {
-		b.dialFrames().send()
+		c := b.dial()
+		c.send(idleRequest)
+		backend := <-b.backend
+		backend.send(idleResponse)
+		c.response(t, "GET")
+		backend.Close()
 	}
-	testenv.Until(t, "the connections", func() (bool, string) { return b.Connections().Total == many, "" })
 	for range 20 {
 		b.advance(110 * time.Millisecond)
 	}

@@ -12,8 +12,8 @@ import (
 )
 
 // A browser keeps its connections, and would wait for proxy.pause_time after a failover. But most of them hold no request.
-// So a balancer tells its peers which of its HTTP connections are idle, and the peer that takes over resets these at once.
-// handover.IdleTable has the proof that no request is lost or run twice.
+// So a balancer tells its peers which of them are idle, and the peer that takes over resets these at once.
+// handover.IdleTable has the proof that no request runs twice because of that. lbcore.IdleChange says why other clients wait.
 
 const (
 	// idleAfter is how long a silent peer's host may take to answer the first ping. A host that answers may still serve, as

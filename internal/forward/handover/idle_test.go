@@ -62,7 +62,9 @@ func TestAFlowTableFollowsTheReportsOnIdleConnections(t *testing.T) {
 
 func TestTheMostRecentlyUsedIdleConnectionComesFirst(t *testing.T) {
 	book, a, b, c := new(FlowTable), Idle{someFlow(1), 1}, Idle{someFlow(2), 2}, Idle{someFlow(3), 3}
-	book.Note("peer", slices.Values([]Flow{a.Flow, b.Flow, c.Flow}))
+	if err := book.Apply("peer", Batch{Added: []Flow{a.Flow, b.Flow, c.Flow}}.encode()[0]); err != nil {
+		t.Fatal(err)
+	}
 	for _, report := range []Idle{a, b, c, a} {
 		if err := book.ApplyIdle("peer", encodeIdle([]Idle{report})[0]); err != nil {
 			t.Fatal(err)

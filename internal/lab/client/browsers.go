@@ -20,15 +20,19 @@ type Browsers struct {
 	Pause time.Duration // the mean time from a response to the next click; each pause is half to one and a half times as long
 	Seed  uint64
 
-	Dial   func(context.Context) (net.Conn, error)
-	Method string
-	URL    func(click int64) string // with https, any certificate is accepted
-	HTTP2  bool                     // it needs https
+	Dial    func(context.Context) (net.Conn, error)
+	Method  string
+	URL     func(click int64) string // with https, any certificate is accepted
+	HTTP2   bool                     // it needs https
+	Scripts bool                     // they do not call themselves browsers
 
 	serial atomic.Int64
 	mu     sync.Mutex
 	clicks []Click
 }
+
+// BrowserAgent is how the User-Agent of every browser begins.
+const BrowserAgent = "Mozilla/5.0"
 
 // A Click is one request of a user, with its repetition.
 type Click struct {
@@ -84,6 +88,9 @@ func (b *Browsers) send(ctx context.Context, t *http.Transport, url string) erro
 	req, err := http.NewRequestWithContext(ctx, b.Method, url, nil)
 	if err != nil {
 		return err
+	}
+	if !b.Scripts {
+		req.Header.Set("User-Agent", BrowserAgent)
 	}
 	resp, err := t.RoundTrip(req)
 	if err != nil {

@@ -15,16 +15,18 @@ import (
 
 // browsingScenes are power losses, and pauses in which the takeover is needless.
 var browsingScenes = map[string]kit.Browsing{
-	"http1":      {Users: 200, Fault: kit.ActivePowerLoss},
-	"tls":        {Users: 200, Fault: kit.ActivePowerLoss, TLS: true},
-	"http2":      {Users: 200, Fault: kit.ActivePowerLoss, TLS: true, HTTP2: true},
-	"nat":        {Users: 200, Fault: kit.ActivePowerLoss, Routed: true},
-	"ipv6":       {Users: 200, Fault: kit.ActivePowerLoss, Routed: true, IPv6: true},
-	"idle-10000": {Users: 200, Fault: kit.ActivePowerLoss, Routed: true, Idle: 10_000},
-	"chromium":   {Users: 50, Fault: kit.ActivePowerLoss, Routed: true, Chromium: true},
-	"pause":      {Users: 200, Fault: kit.ActivePause(2*time.Second, kit.Queued), Routed: true},
-	"pause-far":  {Users: 200, Fault: kit.ActivePause(2*time.Second, kit.Queued), Routed: true, RoundTrip: 50 * time.Millisecond},
+	"http1":         {Users: 200, Fault: kit.ActivePowerLoss},
+	"tls":           {Users: 200, Fault: kit.ActivePowerLoss, TLS: true},
+	"http2":         {Users: 200, Fault: kit.ActivePowerLoss, TLS: true, HTTP2: true},
+	"nat":           {Users: 200, Fault: kit.ActivePowerLoss, Routed: true},
+	"ipv6":          {Users: 200, Fault: kit.ActivePowerLoss, Routed: true, IPv6: true},
+	"idle-10000":    {Users: 200, Fault: kit.ActivePowerLoss, Routed: true, Idle: 10_000},
+	"chromium":      {Users: 50, Fault: kit.ActivePowerLoss, Routed: true, Chromium: true},
+	"pause":         {Users: 200, Fault: needlessTakeover, Routed: true, RoundTrip: 50 * time.Millisecond},
+	"pause-scripts": {Users: 200, Fault: needlessTakeover, Routed: true, RoundTrip: 50 * time.Millisecond, Scripts: true},
 }
+
+var needlessTakeover = kit.ActivePause(2*time.Second, kit.Queued)
 
 var browsingScenarios = slices.Sorted(maps.Keys(browsingScenes))
 

@@ -18,7 +18,6 @@ import (
 // connection meanwhile, and must get the response.
 func pausedPair(s *site, before func()) (woken string) {
 	s.conf = strings.Replace(briefly(pairConf("")), "[proxy]\n", "[proxy]\npause_time = '30s'\n", 1)
-	s.conf = strings.Replace(s.conf, "[[frontend]]\n", "[[frontend]]\nheader_timeout = '5m'\n", 1) // for beginRequest
 	woken = s.pair()
 	s.untilLossless(other(woken))
 	kept := s.keepAlives(1)[0]
@@ -47,13 +46,25 @@ func TestAPauseEndsNoConnection(t *testing.T) {
 	s.untilSays(other(woken), "why", "The machine of "+woken+", or its keeper, stood still for")
 }
 
-// The pause ends when the idle connection has been reset. If that took pause_time, the other two would be lost.
-func TestAFailoverResetsOnlyIdleHTTPConnectionsAtOnce(t *testing.T) {
+// browsers is keepAlives for clients that call themselves browsers.
+func (s *site) browsers(n int) (all []*conn) {
+	for range n {
+		c := s.kept(s.dial())
+		s.must(c.request("/", "User-Agent: Mozilla/5.0"))
+		_, err := c.response()
+		s.must(err)
+		all = append(all, c)
+	}
+	return all
+}
+
+// The pause ends when the idle connection has been reset. If that took pause_time, the others would be lost.
+func TestAFailoverResetsOnlyTheIdleConnectionsOfBrowsersAtOnce(t *testing.T) {
 	s := newSite(t)
 	s.conf = strings.Replace(briefly(pairConf("")), "[proxy]\n", "[proxy]\npause_time = '30s'\n", 1)
 	paused := s.pair()
 	s.untilLossless(other(paused))
-	conns := s.keepAlives(3)
+	script, conns := s.keepAlives(1)[0], s.browsers(3)
 	idle, sent, sending := conns[0], conns[1], conns[2]
 	s.until("the backup knows that they are idle", func() (bool, string) {
 		st, err := s.status(other(paused))
@@ -70,7 +81,8 @@ func TestAFailoverResetsOnlyIdleHTTPConnectionsAtOnce(t *testing.T) {
 	}
 	s.must(s.hosts[paused].Unisolate())
 	s.signalAll(paused, syscall.SIGCONT)
-	for _, c := range []*conn{sent, sending} {
+	s.must(script.request("/"))
+	for _, c := range []*conn{sent, sending, script} {
 		if _, err := c.response(); err != nil {
 			t.Errorf("a request to a paused balancer: got %v, want its response", err)
 		}
@@ -85,7 +97,7 @@ func TestAnIdleConnectionThatAFirewallKeepsFromItsResetGoesOnAfterAPause(t *test
 	backup := other(paused)
 	s.untilLossless(backup)
 	s.nft(backup, "table inet wall { chain in { type filter hook input priority 0; ip daddr "+vip.String()+" tcp flags != syn ct state new drop; }; }\n")
-	idle := s.keepAlives(1)[0]
+	idle := s.browsers(1)[0]
 	s.until("the backup knows that it is idle", func() (bool, string) {
 		st, err := s.status(backup)
 		return err == nil && st.Groups[0].Tickle.IdleReports > 0, fmt.Sprint(err)
@@ -138,32 +150,19 @@ func TestAContainerThatIsFrozenBeyondItsLeaseKeepsItsConnections(t *testing.T) {
 	s.untilOwnedBy(other(frozen))
 }
 
-// beginRequest opens a connection that no takeover may reset as idle. The result ends its request, and reads the response.
-func (s *site) beginRequest() (finish func() error) {
-	c := s.keepAlives(1)[0]
-	_, err := fmt.Fprint(c, "GET / HTTP/1.1\r\n")
-	s.must(err)
-	return func() error {
-		c.SetDeadline(time.Now().Add(testenv.Patience))
-		fmt.Fprint(c, "Host: site\r\n\r\n") // the response shows an error
-		_, err := c.response()
-		return err
-	}
-}
-
 func TestEitherBalancerCanBeRebootedAfterAPause(t *testing.T) {
 	t.Parallel()
 	t.Run("the one that woke", func(t *testing.T) {
 		s := newSite(t)
-		woken := pausedPair(s, func() { s.beginRequest() })
+		woken := pausedPair(s, func() { s.keepAlives(1) })
 		followRebootAdvice(s, woken, "after a drain")
 	})
 	t.Run("the active one", func(t *testing.T) {
 		s := newSite(t)
-		var finish func() error
-		woken := pausedPair(s, func() { finish = s.beginRequest() })
+		var idle *conn
+		woken := pausedPair(s, func() { idle = s.keepAlives(1)[0] })
 		followRebootAdvice(s, other(woken), "after a handover")
-		if err := finish(); err != nil {
+		if _, err := idle.get("/"); err != nil {
 			t.Errorf("a connection from before the pause: got %v, want it kept", err)
 		}
 	})

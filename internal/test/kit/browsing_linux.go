@@ -25,6 +25,7 @@ type Browsing struct {
 	Routed           bool          // the users are behind the router, which has a stateful firewall and translates IPv4
 	RoundTrip        time.Duration // that is added to theirs
 	Chromium         bool          // it is the users, each with a host name of its own
+	Scripts          bool          // the users do not call themselves browsers
 	Fault            Fault
 }
 
@@ -131,7 +132,7 @@ func (b Browsing) openIdle(ctx context.Context, s *Site) error {
 		if err == nil {
 			context.AfterFunc(ctx, func() { conn.Close() })
 			conn.SetDeadline(time.Now().Add(testenv.Patience))
-			fmt.Fprint(conn, "HEAD /healthz HTTP/1.1\r\nHost: shop\r\n\r\n")
+			fmt.Fprintf(conn, "HEAD /healthz HTTP/1.1\r\nHost: shop\r\nUser-Agent: %s\r\n\r\n", client.BrowserAgent)
 			_, err = conn.Read(make([]byte, 1024))
 		}
 		if err != nil {
@@ -148,7 +149,7 @@ func (b Browsing) startUsers(ctx context.Context, s *Site) (func() []client.Clic
 		scheme = "https"
 	}
 	users := &client.Browsers{
-		Count: b.Users, Pause: clickPause, Seed: s.Seed, Method: "POST", HTTP2: b.HTTP2,
+		Count: b.Users, Pause: clickPause, Seed: s.Seed, Method: "POST", HTTP2: b.HTTP2, Scripts: b.Scripts,
 		Dial: func(ctx context.Context) (net.Conn, error) { return b.dial(ctx, s) },
 		URL:  func(click int64) string { return fmt.Sprintf("%s://shop.example/%d/0", scheme, click) },
 	}
