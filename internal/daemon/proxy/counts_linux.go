@@ -26,13 +26,6 @@ type sharing struct {
 // openFor is how long connections at other balancers count without news from control.
 const openFor = 2 * time.Second
 
-func (s *sharing) wake() {
-	select {
-	case s.due <- struct{}{}:
-	default:
-	}
-}
-
 // handleCounts applies what other proxies have allowed.
 func (p *Process) handleCounts(from *ipc.Conn, m *ipc.Counts) {
 	p.core.LowerBuckets(coreCounts(m.Buckets))
@@ -45,7 +38,7 @@ func (p *Process) handleCounts(from *ipc.Conn, m *ipc.Counts) {
 	}
 	if s.control != from {
 		s.control = from
-		s.wake()
+		wake(s.due)
 	}
 }
 

@@ -17,13 +17,6 @@ func newIdleReports(loops int) idleReports {
 	return idleReports{changes: make(chan []lbcore.IdleChange, 2*loops), asked: make(chan struct{}, 1)}
 }
 
-func (r idleReports) ask() {
-	select {
-	case r.asked <- struct{}{}:
-	default:
-	}
-}
-
 // reportIdle answers each ipc.AwaitIdle until ctx ends.
 func (p *Process) reportIdle(ctx context.Context) error {
 	var m *ipc.IdleChanges

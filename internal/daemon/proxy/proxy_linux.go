@@ -337,7 +337,7 @@ func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 				p.setPeerViews(m.Pools)
 				continue
 			case *ipc.AwaitIdle:
-				p.idle.ask()
+				wake(p.idle.asked)
 				continue
 			case *ipc.Recheck:
 				p.recheck(m)
@@ -362,10 +362,10 @@ func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 				end = p.endAt(m.Grace, p.inFlight)
 			}
 			closeAll(o.files)
-			p.sharing.wake() // the limits may be new, or this proxy about to end
+			wake(p.sharing.due) // the limits may be new, or this proxy about to end
 		case u := <-p.labelUpdates:
 			p.setLabelled(u)
-			p.sharing.wake()
+			wake(p.sharing.due)
 		case <-warming:
 			if p.reportIfWarm(); p.reload == nil || p.reload.warmSent {
 				warming = nil
@@ -418,10 +418,7 @@ func (p *Process) drainAfter(after time.Duration, vips ...netip.Addr) {
 	p.drain = time.AfterFunc(after, func() {
 		p.core.DrainTo(vips...)
 		p.draining.Store(true)
-		select {
-		case p.countNow <- struct{}{}:
-		default: // a count is already due
-		}
+		wake(p.countNow)
 	})
 }
 
@@ -455,5 +452,13 @@ func (p *Process) endAt(grace time.Duration, left func() int64) shutdown {
 func closeAll(files []*os.File) {
 	for _, f := range files {
 		f.Close()
+	}
+}
+
+// wake signals a channel of capacity 1 without blocking.
+func wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
 	}
 }

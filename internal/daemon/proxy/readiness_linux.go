@@ -23,12 +23,7 @@ func (p *Process) recheck(m *ipc.Recheck) {
 	} else {
 		p.core.Recheck()
 	}
-	time.AfterFunc(recheckTime, func() {
-		select {
-		case p.stateNow <- struct{}{}:
-		default:
-		}
-	})
+	time.AfterFunc(recheckTime, func() { wake(p.stateNow) })
 }
 
 // warming reports whether backends are about to be listed, or await their first check.
