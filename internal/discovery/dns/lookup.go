@@ -32,6 +32,8 @@ type lookup struct {
 	exact   bool     // the name gets no search domain
 	servers []string // nil: those of the system
 
+	system func() (*dns.ClientConfig, error) // reads resolv.conf, once for all queries of the lookup
+
 	// known is the full name that had records in an earlier lookup; "": there is none. What the servers say about it
 	// counts more than a failure for another search domain, and no later domain replaces it while its own lookup fails.
 	known string
@@ -53,7 +55,7 @@ type question struct {
 func (r Resolver) newLookup(ctx context.Context, name string) *lookup {
 	// With its dot, Go would not find a name of one label in the hosts file.
 	name, rooted := strings.CutSuffix(name, ".")
-	return &lookup{ctx: ctx, name: name, exact: rooted || len(r.Servers) > 0, servers: r.Servers}
+	return &lookup{ctx: ctx, name: name, exact: rooted || len(r.Servers) > 0, servers: r.Servers, system: sync.OnceValues(readResolvConf)}
 }
 
 func (l *lookup) resolver() *net.Resolver { return &net.Resolver{PreferGo: true, Dial: l.dial} }
@@ -86,7 +88,7 @@ func (l *lookup) hasAsked() bool {
 // askDirectly asks the name servers for addresses. Go's resolver does not if nsswitch.conf says "hosts: files".
 func (l *lookup) askDirectly() (addrs []netip.Addr, _ error) {
 	how, names := l.transport("udp", "127.0.0.1:53", 0), []string{l.name + "."}
-	if config, err := dns.ClientConfigFromFile(resolvConf); err == nil && !l.exact {
+	if config, err := l.system(); err == nil && !l.exact {
 		names = config.NameList(l.name)
 	}
 	for _, name := range names {
@@ -257,7 +259,7 @@ func (l *lookup) transport(network, server string, timeout time.Duration) transp
 	if len(l.servers) > 0 {
 		return transport{servers: l.servers, network: "udp"}
 	}
-	return transport{servers: systemServers(server), network: network, timeout: timeout}
+	return transport{servers: l.systemServers(server), network: network, timeout: timeout}
 }
 
 // resolverConn is what Go's resolver takes for a TCP connection to a name server. It carries one query.

@@ -40,12 +40,12 @@ type silence struct {
 // stragglers limits the queries that go on after another server has answered, to learn whether theirs is silent.
 var stragglers = make(chan struct{}, 64)
 
-const resolvConf = "/etc/resolv.conf"
+func readResolvConf() (*dns.ClientConfig, error) { return dns.ClientConfigFromFile("/etc/resolv.conf") }
 
 // systemServers returns the name servers of the system. Go's resolver names only one at a time, which is offered. That
 // is its default if the system has none.
-func systemServers(offered string) (servers []string) {
-	if config, err := dns.ClientConfigFromFile(resolvConf); err == nil {
+func (l *lookup) systemServers(offered string) (servers []string) {
+	if config, err := l.system(); err == nil {
 		for _, s := range config.Servers {
 			if _, err := netip.ParseAddr(s); err == nil {
 				servers = append(servers, net.JoinHostPort(s, config.Port))
