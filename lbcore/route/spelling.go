@@ -47,7 +47,7 @@ func newSpellings(c *rule) spellings {
 // coversPath reports whether a literal path is one of the spellings. folded is that path after foldCase.
 func (s *spellings) coversPath(path, folded []byte) bool {
 	p := &s.place
-	if containsText(p.paths, folded) || p.prefix(folded) >= 0 || p.begin(folded) {
+	if p.listsPath(folded) {
 		return true
 	}
 	if p.regex == nil || !bytes.Contains(folded, s.needle) {

@@ -314,7 +314,12 @@ func containsText(list [][]byte, b []byte) bool {
 }
 
 func (c *rule) matchesPath(path []byte) bool {
-	return path != nil && (containsText(c.paths, path) || c.prefix(path) >= 0 || c.begin(path) || c.regex != nil && c.regex.Match(path))
+	return path != nil && (c.listsPath(path) || c.regex != nil && c.regex.Match(path))
+}
+
+// listsPath is matchesPath without the expression.
+func (c *rule) listsPath(path []byte) bool {
+	return containsText(c.paths, path) || c.prefix(path) >= 0 || c.begin(path)
 }
 
 // prefix returns the length of the prefix that fits, or -1. A ";" ends a name as a slash does.
