@@ -67,11 +67,7 @@ func (s *site) openWhoFrom(network string, port uint16, clients []netip.Addr) (a
 		}
 		conn, err := s.client.DialWith(s.t.Context(), d, network, netip.AddrPortFrom(vip, port))
 		s.must(err)
-		s.t.Cleanup(func() { conn.Close() })
-		c := &whoClient{Conn: conn}
-		c.backend, c.source, err = c.ask(patience)
-		s.must(err)
-		all = append(all, c)
+		all = append(all, s.newWhoClient(conn))
 	}
 	return all
 }

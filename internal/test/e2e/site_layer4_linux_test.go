@@ -163,13 +163,20 @@ func (s *site) openWho(network string, to netip.Addr, n int) (all []*whoClient) 
 	for range n {
 		conn, err := s.client.Dial(s.t.Context(), network, netip.AddrPortFrom(to, 7))
 		s.must(err)
-		s.t.Cleanup(func() { conn.Close() })
-		c := &whoClient{Conn: conn}
-		c.backend, c.source, err = c.ask(patience)
-		s.must(err)
-		all = append(all, c)
+		all = append(all, s.newWhoClient(conn))
 	}
 	return all
+}
+
+// newWhoClient gets the first answer on a connection, and closes that when the test ends.
+func (s *site) newWhoClient(conn net.Conn) *whoClient {
+	s.t.Helper()
+	s.t.Cleanup(func() { conn.Close() })
+	c := &whoClient{Conn: conn}
+	var err error
+	c.backend, c.source, err = c.ask(patience)
+	s.must(err)
+	return c
 }
 
 // askWho returns the backend that answers a new connection.
