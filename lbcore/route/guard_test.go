@@ -130,6 +130,18 @@ func TestProtect(t *testing.T) {
 			[]Rule{{Name: "php", Regex: `\.php$`, NotPrefixes: []string{"/index.php"}, Status: 404}, {Name: "front", Regex: `^/(\w+)$`, Rewrite: "/$1.php"}},
 			map[string]string{"/about": "front", "/about.php": "php"},
 		},
+		"a front controller that is the exception": {
+			[]Rule{{Name: "php", Regex: `\.php`, NotPaths: []string{"/index.php"}, Status: 403}, {Name: "front", Regex: `^(/.*)$`, Rewrite: "/index.php$1"}},
+			map[string]string{"/about": "front", "/about.php": "php"},
+		},
+		"a front controller of which a rule admits some paths": {
+			[]Rule{
+				{Name: "files", Prefixes: []string{"/index.php/files"}},
+				{Name: "php", Regex: `\.php`, Status: 403},
+				{Name: "front", Regex: `^/(.*)$`, Rewrite: "/index.php/$1"},
+			},
+			map[string]string{"/about": "front", "/about.php": "php"},
+		},
 		"a way to paths that are refused to some": {
 			[]Rule{manage, {Name: "outside", Prefixes: []string{"/admin"}, NotSources: office, Status: 403}},
 			map[string]string{"/manage/x": "outside"},

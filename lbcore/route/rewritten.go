@@ -110,15 +110,18 @@ func (w rewriter) isNamedBy(g *guard) bool {
 // leadsInto reports whether the rule's fixed text puts all its requests under a guard, whatever the client asks for.
 func (w rewriter) leadsInto(g *guard) bool { return every(w.after, g.coversSample) }
 
+// frontController matches the path of a script that serves whatever path follows its name.
+var frontController = regexp.MustCompile(`\.(php|cgi|fcgi)/?$`)
+
 // leadsAbove reports whether the rule's fixed text names a folder in which some paths of c lie, so that a client can choose
-// these. The root does not count, since the paths of every rule lie in it.
+// these. The root does not count, since the paths of every rule lie in it. A front controller is no folder.
 func (w rewriter) leadsAbove(c rule) bool {
 	folder, chosen := strings.TrimSuffix(w.ReplacePrefix, "/")+"/", true
 	if w.rewrite != nil {
 		folder, _, chosen = strings.Cut(w.Rewrite, "$")
 	}
 	inFolder := func(s sample) bool { return strings.HasPrefix(string(s.path), folder) }
-	return chosen && len(folder) > 1 && c.byPath && slices.ContainsFunc(c.samplePaths(), inFolder)
+	return chosen && len(folder) > 1 && !frontController.MatchString(folder) && c.byPath && slices.ContainsFunc(c.samplePaths(), inFolder)
 }
 
 // leadsOnlyInto is leadsInto, unless the guard excepts some of the paths to which the rule leads.
