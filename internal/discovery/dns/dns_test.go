@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -14,12 +15,13 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/tandem-lb/tandem/internal/discovery"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // server runs a name server on loopback, by UDP and TCP.
 func server(t *testing.T, answer dns.HandlerFunc) string {
 	t.Helper()
-	return serverAt(t, "127.0.0.1:0", answer)
+	return serverAt(t, fmt.Sprint("127.0.0.1:", testenv.FreePort(t)), answer)
 }
 
 func serverAt(t *testing.T, at string, answer dns.HandlerFunc) string {
@@ -39,9 +41,9 @@ func serverAt(t *testing.T, at string, answer dns.HandlerFunc) string {
 		<-started
 		t.Cleanup(func() { s.Shutdown() })
 	}
-	for _, kind := range []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeSRV} { // an earlier server may have had this port
-		silent.Delete(silence{l.Addr().String(), kind})
-	}
+	silent.mu.Lock()
+	defer silent.mu.Unlock()
+	maps.DeleteFunc(silent.known, func(s silence, _ bool) bool { return s.server == l.Addr().String() }) // an earlier server may have had this port
 	return l.Addr().String()
 }
 

@@ -28,15 +28,6 @@ const (
 
 var errSilent = errors.New("does not answer")
 
-// silent says for each silence whether it holds. It has no key for a server that is unknown so far.
-var silent sync.Map
-
-// silence names a server, and a type of question. Some servers ignore only those for AAAA.
-type silence struct {
-	server string
-	kind   uint16
-}
-
 // stragglers limits the queries that go on after another server has answered, to learn whether theirs is silent.
 var stragglers = make(chan struct{}, 64)
 
@@ -83,7 +74,7 @@ func (t transport) ask(ctx context.Context, query *dns.Msg) (*dns.Msg, error) {
 	var running sync.WaitGroup
 	defer func() { go endQueries(&running, cancel) }()
 	came, replies := make(chan reply, len(t.servers)), make([]*reply, 0, len(t.servers))
-	kind, next := query.Question[0].Qtype, time.NewTimer(0)
+	asked, next := query.Question[0], time.NewTimer(0)
 	defer next.Stop()
 	for {
 		select {
@@ -103,12 +94,12 @@ func (t transport) ask(ctx context.Context, query *dns.Msg) (*dns.Msg, error) {
 					msg, err := t.askOne(queryCtx, t.servers[i], query)
 					came <- reply{server: i, msg: msg, err: err}
 				})
-				if isSilent(t.servers[i], kind) {
+				if is, _ := silent.about(t.servers[i], asked); is {
 					next.Reset(silentHeadStart)
 				}
 			}
 		}
-		if r := t.choose(replies, kind); r != nil {
+		if r := t.choose(replies, asked); r != nil {
 			return t.finish(ctx, query, r)
 		}
 	}
@@ -130,23 +121,18 @@ func (t transport) finish(ctx context.Context, query *dns.Msg, r *reply) (*dns.M
 
 func answered(r *reply) bool { return r != nil && r.err == nil }
 
-func isSilent(server string, kind uint16) bool {
-	is, _ := silent.Load(silence{server, kind})
-	return is == true
-}
-
 // choose returns the reply that counts, or nil if it may still come. replies has a place for each server that was asked.
 //
 // An answer waits for the servers before it, since these may have other addresses for the name. But a start must not wait
 // for a server that is down. So records overtake a server that is unknown so far, and then expire at once.
-func (t transport) choose(replies []*reply, kind uint16) *reply {
+func (t transport) choose(replies []*reply, asked dns.Question) *reply {
 	var failure *reply
 	awaited, unknown := false, false
 	for i, r := range replies {
 		switch {
 		case r == nil:
-			is, known := silent.Load(silence{t.servers[i], kind})
-			awaited, unknown = awaited || is == false, unknown || !known
+			is, known := silent.about(t.servers[i], asked)
+			awaited, unknown = awaited || known && !is, unknown || !known
 		case r.err == nil && !awaited && (!unknown || !denies(r.msg)):
 			r.overtook = unknown
 			return r
@@ -178,11 +164,11 @@ func endQueries(running *sync.WaitGroup, cancel context.CancelFunc) {
 
 // askOne asks one server, and records whether it is silent. An answer that is no error has a question.
 func (t transport) askOne(ctx context.Context, server string, query *dns.Msg) (*dns.Msg, error) {
-	timeout, key := cmp.Or(t.timeout, defaultTimeout), silence{server, query.Question[0].Qtype}
-	late := time.AfterFunc(min(patience, timeout*9/10), func() { silent.Store(key, true) })
+	timeout, asked := cmp.Or(t.timeout, defaultTimeout), query.Question[0]
+	late := time.AfterFunc(min(patience, timeout*9/10), func() { silent.record(server, asked, true) })
 	a, err := exchange(ctx, t.network, server, query, timeout)
 	if late.Stop() && a != nil {
-		silent.Store(key, false)
+		silent.record(server, asked, false)
 	}
 	if err == nil && a.Rcode == dns.RcodeFormatError { // it may not know EDNS (RFC 6891, 7)
 		query.Extra = nil

@@ -36,6 +36,11 @@ func zone(records ...string) dns.HandlerFunc {
 
 func mute(dns.ResponseWriter, *dns.Msg) {}
 
+func isSilent(server string, kind uint16) bool {
+	is, _ := silent.about(server, dns.Question{Qtype: kind})
+	return is
+}
+
 // instances returns the records of a service with n hosts.
 func instances(n int) (records []string) {
 	for i := range n {
@@ -143,7 +148,7 @@ func TestASlowServerCountsMoreThanALaterOneThatDeniesTheName(t *testing.T) {
 
 func TestAServerThatAnswersAgainIsNoLongerSilent(t *testing.T) {
 	first, second := server(t, zone("app.test. A 10.0.0.1")), server(t, zone("app.test. A 10.0.0.2"))
-	silent.Store(silence{first, dns.TypeA}, true)
+	silent.record(first, dns.Question{Name: "app.test.", Qtype: dns.TypeA}, true)
 	testenv.Until(t, "the first server counts again", func() bool {
 		return outcome(Resolver{Servers: []string{first, second}}.once(t.Context(), "app.test")) == "10.0.0.1" && !isSilent(first, dns.TypeA)
 	})
@@ -211,6 +216,34 @@ func TestASlowServerCountsMoreThanALaterOneWithAnotherAddress(t *testing.T) {
 	}
 	if got := outcome(r.once(t.Context(), "app.test")); got != "10.0.0.1" {
 		t.Error(got)
+	}
+}
+
+func TestAServerThatIgnoresOneNameStillCountsForAnother(t *testing.T) {
+	t.Parallel()
+	var slow atomic.Bool
+	var seen sync.Map
+	own := server(t, func(w dns.ResponseWriter, q *dns.Msg) {
+		if _, again := seen.LoadOrStore(q.Id, true); (again || !slow.Load()) && q.Question[0].Name == "app.test." {
+			w.WriteMsg(from(q, "app.test. A 10.0.0.1"))
+		}
+	})
+	r := Resolver{Servers: []string{own, server(t, zone("app.test. A 192.0.2.1", "other.test. A 192.0.2.2"))}}
+	for _, tc := range [][2]string{{"app.test", "10.0.0.1"}, {"other.test", "192.0.2.2"}, {"app.test", "10.0.0.1"}} {
+		if got := outcome(r.once(t.Context(), tc[0])); got != tc[1] {
+			t.Errorf("%s: %s, want %s", tc[0], got, tc[1])
+		}
+		slow.Store(true)
+	}
+}
+
+func TestSilencesAreBounded(t *testing.T) {
+	s := silences{known: map[silence]bool{}}
+	for i := range maxSilences + 10 {
+		s.record("a", dns.Question{Name: fmt.Sprint(i)}, true)
+	}
+	if is, _ := s.about("a", dns.Question{Name: "new"}); !is || len(s.known) > maxSilences {
+		t.Errorf("silent: %v, with %d records", is, len(s.known))
 	}
 }
 
