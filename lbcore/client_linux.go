@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/hello"
-	"github.com/tandem-lb/tandem/lbcore/internal/limit"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 	"github.com/tandem-lb/tandem/lbcore/internal/proxyproto"
 	"golang.org/x/sys/unix"
@@ -421,7 +420,7 @@ func (c *client) close() {
 	c.w.idle.forget(c)
 	c.count().current.Add(-1)
 	if c.countedBits != 0 {
-		c.f.conns.Leave(limit.KeyOf(c.peer, int(c.countedBits), uint32(c.countedBits)))
+		c.f.conns.Leave(c.countedKey())
 	}
 	c.f.notifyRoom()
 	c.w.conns--

@@ -154,15 +154,14 @@ func (e *engine) full() bool {
 	return e.memory.paused.Load() || e.maxConnsReached()
 }
 
-func (e *engine) maxConnsReached() bool {
-	if e.maxConns == 0 {
-		return false
-	}
-	n := int64(0)
+func (e *engine) maxConnsReached() bool { return e.maxConns > 0 && e.open() >= int64(e.maxConns) }
+
+// open returns the number of connections on all loops.
+func (e *engine) open() (n int64) {
 	for _, w := range e.workers {
 		n += w.total.Load()
 	}
-	return n >= int64(e.maxConns)
+	return n
 }
 
 // closeBackend closes the connections to b.

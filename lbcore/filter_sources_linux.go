@@ -41,6 +41,11 @@ func (c *client) mayConnect(g *sourceLimiter) bool {
 	return g.connectFrom.Contains(netip.AddrFrom16(c.peer))
 }
 
+// countedKey returns the source for which admit has counted the connection.
+func (c *client) countedKey() limit.Key {
+	return limit.KeyOf(c.peer, int(c.countedBits), uint32(c.countedBits))
+}
+
 // admit decides whether to accept a connection, and counts it.
 func (c *client) admit(v *frontendView) refusal {
 	g, a := v.limiter, netip.AddrFrom16(c.peer).Unmap()

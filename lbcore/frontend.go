@@ -104,14 +104,15 @@ func (f *frontend) configure(cfg FrontendConfig, pools map[string]*Pool, vouched
 // the last place.
 func (f *frontend) hasRoom() bool {
 	maximum := f.view.Load().cfg.MaxConn
-	if maximum == 0 {
-		return true
-	}
-	open := int64(0)
+	return maximum == 0 || f.open() < int64(maximum)
+}
+
+// open returns the number of connections on all loops.
+func (f *frontend) open() (n int64) {
 	for i := range f.slots {
-		open += f.slots[i].current.Load()
+		n += f.slots[i].current.Load()
 	}
-	return open < int64(maximum)
+	return n
 }
 
 // notifyRoom must be called AFTER a place has become free. A loop notes that it waits BEFORE it looks for the

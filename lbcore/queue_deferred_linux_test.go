@@ -18,9 +18,9 @@ type jam struct {
 
 func newJam(t *testing.T, queue int) *jam { return newJamWithTimeout(t, queue, longQueueTimeout) }
 
-func newJamWithTimeout(t *testing.T, queue int, timeout time.Duration) *jam {
+func newJamWithTimeout(t *testing.T, queue int, timeout time.Duration, options ...testbedOption) *jam {
 	only, conns := heldBackend(t, "only")
-	j := &jam{testbed: newTestbed(t, one(only), oneLoop, maxconn(1, queue, timeout))}
+	j := &jam{testbed: newTestbed(t, one(only), append(options, oneLoop, maxconn(1, queue, timeout))...)}
 	_, j.worker = j.keptConn(t, conns)
 	must(t, j.worker.SetDeadline(time.Now().Add(testenv.Patience)))
 	j.dial().send(post(0))
@@ -112,8 +112,8 @@ func (j *jam) overtake(n int) {
 
 func TestAnAbandonedPOSTIsNotLostBecauseOthersWentFirst(t *testing.T) {
 	const timeout = 5 * time.Second
-	overtaken := func(t *testing.T, queue int) *jam {
-		j := newJamWithTimeout(t, queue, timeout)
+	overtaken := func(t *testing.T, queue int, options ...testbedOption) *jam {
+		j := newJamWithTimeout(t, queue, timeout, options...)
 		j.closeAfter(time.Second, j.queue("POST", "/left"))
 		j.overtake(2)
 		return j
@@ -131,6 +131,25 @@ func TestAnAbandonedPOSTIsNotLostBecauseOthersWentFirst(t *testing.T) {
 		j.advance(100 * time.Millisecond)
 		j.wantOrder("/later")
 	})
+	for name, limit := range map[string]func(*lbcore.Config, *lbcore.FrontendConfig) *int{
+		"frontend": func(_ *lbcore.Config, f *lbcore.FrontendConfig) *int { return &f.MaxConn },
+		"source":   func(_ *lbcore.Config, f *lbcore.FrontendConfig) *int { return &f.Sources.MaxConn },
+		"loop":     func(c *lbcore.Config, _ *lbcore.FrontendConfig) *int { return &c.MaxConns },
+		"proxy":    func(c *lbcore.Config, _ *lbcore.FrontendConfig) *int { return &c.TotalMaxConns },
+	} {
+		t.Run("the "+name+" runs out of connections", func(t *testing.T) {
+			j := overtaken(t, 100, func(c *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { *limit(c, f) = 10 })
+			j.closeAfter(time.Second, j.queue("POST", "/later")) // the sixth connection
+			j.advance(100 * time.Millisecond)
+			j.wantOrder("/later")
+		})
+		t.Run("the "+name+" has plenty of connections", func(t *testing.T) {
+			j := overtaken(t, 100, func(c *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { *limit(c, f) = 12 })
+			j.closeAfter(time.Second, j.queue("POST", "/later"))
+			j.advance(100 * time.Millisecond)
+			j.wantOrder("/left", "/later")
+		})
+	}
 	t.Run("the overload goes on", func(t *testing.T) {
 		j := overtaken(t, 100)
 		for i := range 6 { // each takes 10 s, so the first POST has waited for 67 s in the end

@@ -170,14 +170,22 @@ func (q *queue) countTurn() {
 }
 
 // deadline returns when the first request is given up. A deferred request must not be lost because it has let others go
-// first, so its time counts from the last turn of any request. That holds only while the deferred queue has plenty of room,
-// because a full one leaves abandoned requests in the way of the others.
+// first, so its time counts from the last turn of any request. That holds only while there is plenty of room in the deferred
+// queue and for connections, because abandoned requests would otherwise be in the way of the others.
 func (q *queue) deadline() time.Duration {
 	until, cfg := q.first.queued.until, q.first.pool.cfg
-	if !q.deferred || q.pool.deferred.Load() > int64(*cfg.Queue/2) {
+	if !q.deferred || q.pool.deferred.Load() > int64(*cfg.Queue/2) || q.first.c.isCrowded() {
 		return until
 	}
 	return min(max(until, time.Duration(q.pool.turnAt.Load())+cfg.QueueTimeout), until+maxOvertime)
+}
+
+// isCrowded reports whether more than half of a limit is in use towards which the connection counts.
+func (c *client) isCrowded() bool {
+	overHalf := func(open int64, limit int) bool { return limit > 0 && open > int64(limit/2) }
+	cfg, w := &c.f.view.Load().cfg, c.w
+	return overHalf(c.f.open(), cfg.MaxConn) || overHalf(w.total.Load(), w.maxConns) || overHalf(w.engine.open(), w.engine.maxConns) ||
+		c.countedBits != 0 && overHalf(int64(c.f.conns.Open(c.countedKey())), cfg.Sources.MaxConn)
 }
 
 // Expired implements loop.Expirer.

@@ -227,6 +227,14 @@ func (c *Conns) Enter(k Key, most int) bool {
 	return true
 }
 
+// Open returns how many connections k has here.
+func (c *Conns) Open(k Key) int {
+	p := c.part(k)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return int(p.open[k])
+}
+
 // Leave undoes an Enter that reported true.
 func (c *Conns) Leave(k Key) {
 	p := c.part(k)
