@@ -92,10 +92,12 @@ func (c *clients) resetIdle(life, silent context.Context, node string, idle []ha
 	wait(life, lastResetTime)
 	answers.Close()
 	reset := answers.Answered()
+	// This host's firewall may drop answers. Those clients still count on their connections, whose packets the table would
+	// keep from a peer that resumes.
 	if len(reset) == 0 {
-		// This host's firewall may drop the answers. Then the clients still count on their connections, whose packets the
-		// table would keep from a peer that resumes.
 		table.Close()
+	} else {
+		err = errors.Join(err, table.Release(answers.Missing()))
 	}
 	c.flows.Remove(node, reset)
 	c.mu.Lock()

@@ -129,5 +129,20 @@ func (t *IdleTable) Stop() error {
 	return nil
 }
 
+// Release lets the packets of these connections pass again. Call it after Stop, for clients that have got no reset.
+func (t *IdleTable) Release(flows []Flow) error {
+	for f, all := range flowKeys(flows) {
+		for part := range slices.Chunk(all, nft.MaxElements) {
+			var b nft.Batch
+			b.Elements(nft.Netdev, t.table.name, setReset+f.Name, part) // only a key that is there can be removed
+			b.Forget(nft.Netdev, t.table.name, setReset+f.Name, part)
+			if err := t.table.conn.Commit(&b); err != nil {
+				return fmt.Errorf("handover: release %d idle connections: %w", len(all), err)
+			}
+		}
+	}
+	return nil
+}
+
 // Close removes the table. Call it only when no packet can be under way that a client has sent before it got its reset.
 func (t *IdleTable) Close() error { return t.table.Close() }

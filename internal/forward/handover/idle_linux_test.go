@@ -121,6 +121,46 @@ func (bed *testbed) capture(n node) (until func(last netip.AddrPort) [][]byte) {
 	}
 }
 
+// sendToB sends a segment of a client, offset bytes after the reported sequence number.
+func (bed *testbed) sendToB(c handover.Idle, offset uint32, length int) {
+	tcp := binary.BigEndian.AppendUint32(make([]byte, 4), c.Next+offset)
+	tcp = append(append(tcp, 0, 0, 0, 1, 5<<4, segment.ACK), make([]byte, 6+length)...)
+	bed.frame(bed.b.MAC(), segment.Wrap(c.Client, c.Server, 64, tcp))
+}
+
+func TestOnlyAReleasedConnectionReachesThePeerAgain(t *testing.T) {
+	for i, server := range []netip.AddrPort{web4, web6} {
+		t.Run(server.String(), func(t *testing.T) {
+			bed := newTestbed(t)
+			client := func(port uint16) handover.Idle {
+				return handover.Idle{Flow: handover.Flow{Client: netip.AddrPortFrom(bed.client.own[i], port), Server: server}, Next: 1}
+			}
+			kept, released, mute := client(1000), client(1001), client(1002)
+			bed.forward(bed.b, bed.a)
+			table, atPeer := bed.takeOver(kept, released, mute), bed.capture(bed.a)
+			reaching := func(length int, last handover.Idle) (clients []netip.AddrPort) {
+				for _, c := range []handover.Idle{kept, released, last} {
+					bed.sendToB(c, 0, length)
+				}
+				for _, ip := range atPeer(last.Client) {
+					if from, to, _, _ := segment.Parse(ip); to == server {
+						clients = append(clients, from)
+					}
+				}
+				return slices.Compact(clients)
+			}
+			if got := reaching(0, client(2000)); len(got) > 0 {
+				t.Errorf("the answers of %v reach the peer", got)
+			}
+			check(t, table.Stop())
+			check(t, table.Release([]handover.Flow{released.Flow, mute.Flow}))
+			if got := reaching(10, client(2001)); !slices.Equal(got, []netip.AddrPort{released.Client}) {
+				t.Errorf("the requests of %v reach the peer, want that of %v", got, released.Client)
+			}
+		})
+	}
+}
+
 // The answer to a tickle and the segments of a request arrive in any order, and some of them twice. The forward table is
 // replaced meanwhile. Either the client is reset, or the request's first byte reaches the peer, and never both.
 func TestNoRequestOfAClientThatIsResetReachesThePeer(t *testing.T) {
@@ -137,11 +177,7 @@ func TestNoRequestOfAClientThatIsResetReachesThePeer(t *testing.T) {
 	table := bed.forward(bed.b, bed.a)
 	bed.takeOver(reports...)
 	atPeer, atB := bed.capture(bed.a), bed.capture(bed.b)
-	send := func(c handover.Idle, offset uint32, length int) {
-		tcp := binary.BigEndian.AppendUint32(make([]byte, 4), c.Next+offset)
-		tcp = append(append(tcp, 0, 0, 0, 1, 5<<4, segment.ACK), make([]byte, 6+length)...)
-		bed.frame(bed.b.MAC(), segment.Wrap(c.Client, c.Server, 64, tcp))
-	}
+	send := bed.sendToB
 	outcomes := map[bool]int{}
 	for i, c := range reports {
 		segments := []func(){

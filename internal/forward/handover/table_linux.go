@@ -173,12 +173,7 @@ func (kernel) seed(ctx context.Context, t *Table, flows localFlows) error {
 
 // add puts each connection into the set of that name for its address family.
 func (t *Table) add(ctx context.Context, set string, flows []Flow) error {
-	keys := map[family][][]byte{}
-	for _, w := range flows {
-		f := familyOf(w.Server.Addr())
-		keys[f] = append(keys[f], flowKey(w))
-	}
-	for f, all := range keys {
+	for f, all := range flowKeys(flows) {
 		for part := range slices.Chunk(all, nft.MaxElements) {
 			if err := ctx.Err(); err != nil {
 				return err
@@ -191,6 +186,15 @@ func (t *Table) add(ctx context.Context, set string, flows []Flow) error {
 		}
 	}
 	return nil
+}
+
+func flowKeys(flows []Flow) map[family][][]byte {
+	keys := map[family][][]byte{}
+	for _, w := range flows {
+		f := familyOf(w.Server.Addr())
+		keys[f] = append(keys[f], flowKey(w))
+	}
+	return keys
 }
 
 func (kernel) forward(t *Table, cfg Config) error {
