@@ -142,6 +142,21 @@ func TestProtect(t *testing.T) {
 			},
 			map[string]string{"/about": "front", "/about.php": "php"},
 		},
+		"a front controller in another language": {
+			[]Rule{{Name: "perl", Regex: `\.pl`, NotPaths: []string{"/index.pl"}, Status: 403}, {Name: "front", Regex: `^(/.*)$`, Rewrite: "/index.pl$1"}},
+			map[string]string{"/about": "front", "/about.pl": "perl"},
+		},
+		"a way to the refused paths of one script": {
+			[]Rule{
+				{Name: "closed", Prefixes: []string{"/index.php"}, NotPrefixes: []string{"/index.php/public"}, Status: 403},
+				{Name: "app", Prefixes: []string{"/app"}, ReplacePrefix: "/index.php"},
+			},
+			map[string]string{"/app/admin": "closed", "/app/public/x": "app"},
+		},
+		"a way to a folder that a pattern refuses": {
+			[]Rule{{Name: "closed", Regex: `/admin/`, NotPrefixes: []string{"/admin/public"}, Status: 403}, manage},
+			map[string]string{"/manage/x": "closed", "/manage/public/a": "manage"},
+		},
 		"a way to paths that are refused to some": {
 			[]Rule{manage, {Name: "outside", Prefixes: []string{"/admin"}, NotSources: office, Status: 403}},
 			map[string]string{"/manage/x": "outside"},

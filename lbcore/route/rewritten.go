@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math/bits"
 	"net/netip"
+	"path"
 	"regexp"
 	"regexp/syntax"
 	"slices"
@@ -110,23 +111,24 @@ func (w rewriter) isNamedBy(g *guard) bool {
 // leadsInto reports whether the rule's fixed text puts all its requests under a guard, whatever the client asks for.
 func (w rewriter) leadsInto(g *guard) bool { return every(w.after, g.coversSample) }
 
-// frontController matches the path of a script that serves whatever path follows its name.
-var frontController = regexp.MustCompile(`\.(php|cgi|fcgi)/?$`)
-
-// leadsAbove reports whether the rule's fixed text names a folder in which some paths of c lie, so that a client can choose
-// these. The root does not count, since the paths of every rule lie in it. A front controller is no folder.
-func (w rewriter) leadsAbove(c rule) bool {
+// leadsAbove reports whether the rule's fixed text names a folder of g in which some paths of c lie, so that a client can
+// choose these. The root does not count, since the paths of every rule lie in it. Nor does a file, such as a front
+// controller, if g names files of its kind wherever they are.
+func (w rewriter) leadsAbove(g *guard, c rule) bool {
 	folder, chosen := strings.TrimSuffix(w.ReplacePrefix, "/")+"/", true
 	if w.rewrite != nil {
 		folder, _, chosen = strings.Cut(w.Rewrite, "$")
 	}
+	if g.others.regex != nil && len(anchoredStart(g.others.Regex)) <= 1 && path.Ext(path.Base(folder)) != "" {
+		return false
+	}
 	inFolder := func(s sample) bool { return strings.HasPrefix(string(s.path), folder) }
-	return chosen && len(folder) > 1 && !frontController.MatchString(folder) && c.byPath && slices.ContainsFunc(c.samplePaths(), inFolder)
+	return chosen && len(folder) > 1 && c.byPath && slices.ContainsFunc(c.samplePaths(), inFolder)
 }
 
 // leadsOnlyInto is leadsInto, unless the guard excepts some of the paths to which the rule leads.
 func (w rewriter) leadsOnlyInto(g *guard) bool {
-	return w.leadsInto(g) && !slices.ContainsFunc(g.others.except, w.leadsAbove)
+	return w.leadsInto(g) && !slices.ContainsFunc(g.others.except, func(e rule) bool { return w.leadsAbove(g, e) })
 }
 
 // siteWith returns a rule for the hosts of w, or for those of the guard if w has none.
@@ -180,7 +182,7 @@ func (t *Table) seesRewritten(w rewriter, k int, g *guard) bool {
 		return t.sharePool(w.rule, &t.rules[g.index])
 	}
 	admitsSome := func(c rule) bool {
-		return c.forwards() && (every(w.after, c.fitsPath) || w.leadsAbove(c)) && c.withoutPaths().overlaps(w.withoutPaths())
+		return c.forwards() && (every(w.after, c.fitsPath) || w.leadsAbove(g, c)) && c.withoutPaths().overlaps(w.withoutPaths())
 	}
 	if w.leadsOnlyInto(g) && w.meetsWhole(g) && !slices.ContainsFunc(t.rules[:k], admitsSome) {
 		return false // nobody could use w
