@@ -237,6 +237,15 @@ func TestAServerThatIgnoresOneNameStillCountsForAnother(t *testing.T) {
 	}
 }
 
+func TestAnAnswerForOneNameEndsTheSilenceForAll(t *testing.T) {
+	s, app := silences{known: map[silence]bool{}}, dns.Question{Name: "app.test."}
+	s.record("a", app, true)
+	s.record("a", dns.Question{Name: "other.test."}, false)
+	if is, known := s.about("a", app); is || !known {
+		t.Errorf("silent: %v, known: %v", is, known)
+	}
+}
+
 func TestSilencesAreBounded(t *testing.T) {
 	s := silences{known: map[silence]bool{}}
 	for i := range maxSilences + 10 {

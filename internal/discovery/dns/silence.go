@@ -35,12 +35,13 @@ func (s *silences) record(server string, q dns.Question, isSilent bool) {
 	s.known[silence{server, q.Qtype, ""}] = isSilent
 }
 
-// about reports whether a server was silent when it last got the question. For a new name, its latest question counts.
+// about reports whether a server has ignored its latest question, and has not answered this one when it last got it.
 func (s *silences) about(server string, q dns.Question) (isSilent, known bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if isSilent, known = s.known[silence{server, q.Qtype, q.Name}]; !known {
-		isSilent, known = s.known[silence{server, q.Qtype, ""}]
+	isSilent, known = s.known[silence{server, q.Qtype, ""}]
+	if ignored, asked := s.known[silence{server, q.Qtype, q.Name}]; asked {
+		isSilent = isSilent && ignored
 	}
 	return isSilent, known
 }
