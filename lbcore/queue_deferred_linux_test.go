@@ -99,6 +99,13 @@ func TestAnAbandonedPOSTIsSentThoughOthersAlwaysWait(t *testing.T) {
 	j.wantOrder(slices.Concat(sixteen, []string{"/left"}, sixteen, []string{"/later"})...)
 }
 
+func TestAnAbandonedPOSTDoesNotGiveWayWhenConnectionsRunShort(t *testing.T) {
+	j := newJamWithTimeout(t, 10, longQueueTimeout, limited(lbcore.SourceLimits{MaxConn: 4}))
+	j.closeAfter(time.Second, j.queue("POST", "/left"))
+	j.queue("POST", "/waits") // the fourth connection
+	j.wantOrder("/left", "/waits")
+}
+
 // overtake lets n requests with a client take the place, each for three seconds.
 func (j *jam) overtake(n int) {
 	j.t.Helper()
@@ -138,13 +145,13 @@ func TestAnAbandonedPOSTIsNotLostBecauseOthersWentFirst(t *testing.T) {
 		"proxy":    func(c *lbcore.Config, _ *lbcore.FrontendConfig) *int { return &c.TotalMaxConns },
 	} {
 		t.Run("the "+name+" runs out of connections", func(t *testing.T) {
-			j := overtaken(t, 100, func(c *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { *limit(c, f) = 10 })
+			j := overtaken(t, 100, func(c *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { *limit(c, f) = 7 })
 			j.closeAfter(time.Second, j.queue("POST", "/later")) // the sixth connection
 			j.advance(100 * time.Millisecond)
 			j.wantOrder("/later")
 		})
-		t.Run("the "+name+" has plenty of connections", func(t *testing.T) {
-			j := overtaken(t, 100, func(c *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { *limit(c, f) = 12 })
+		t.Run("the "+name+" has as many connections left as the POSTs hold", func(t *testing.T) {
+			j := overtaken(t, 100, func(c *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { *limit(c, f) = 8 })
 			j.closeAfter(time.Second, j.queue("POST", "/later"))
 			j.advance(100 * time.Millisecond)
 			j.wantOrder("/left", "/later")

@@ -134,7 +134,7 @@ const maxSkipped = 256
 // serve sends waiting requests as long as there is room for them.
 func (q *queue) serve() {
 	passed := 0
-	for x := q.first; x != nil && passed < maxSkipped && q.hasTurn(); {
+	for x := q.first; x != nil && passed < maxSkipped && q.hasTurn(x); {
 		next := x.queued.next
 		x.pool = q.pool.view.Load()
 		got := x.pool.pick(x.pickRequest)
@@ -155,8 +155,8 @@ func (q *queue) serve() {
 }
 
 // hasTurn reports whether a request of this queue may take a free place now.
-func (q *queue) hasTurn() bool {
-	return !q.deferred || q.pool.onlyDeferredWait() || q.pool.overtakes.Load() >= maxOvertakes
+func (q *queue) hasTurn(x *exchange) bool {
+	return !q.deferred || q.pool.onlyDeferredWait() || q.pool.overtakes.Load() >= maxOvertakes || q.crowds(x.c)
 }
 
 // countTurn is called when a request of this queue has taken a place.
@@ -174,18 +174,18 @@ func (q *queue) countTurn() {
 // queue and for connections, because abandoned requests would otherwise be in the way of the others.
 func (q *queue) deadline() time.Duration {
 	until, cfg := q.first.queued.until, q.first.pool.cfg
-	if !q.deferred || q.pool.deferred.Load() > int64(*cfg.Queue/2) || q.first.c.isCrowded() {
+	if !q.deferred || q.pool.deferred.Load() > int64(*cfg.Queue/2) || q.crowds(q.first.c) {
 		return until
 	}
 	return min(max(until, time.Duration(q.pool.turnAt.Load())+cfg.QueueTimeout), until+maxOvertime)
 }
 
-// isCrowded reports whether more than half of a limit is in use towards which the connection counts.
-func (c *client) isCrowded() bool {
-	overHalf := func(open int64, limit int) bool { return limit > 0 && open > int64(limit/2) }
-	cfg, w := &c.f.view.Load().cfg, c.w
-	return overHalf(c.f.open(), cfg.MaxConn) || overHalf(w.total.Load(), w.maxConns) || overHalf(w.engine.open(), w.engine.maxConns) ||
-		c.countedBits != 0 && overHalf(int64(c.f.conns.Open(c.countedKey())), cfg.Sources.MaxConn)
+// crowds reports whether the deferred requests may hold more connections than are left, under a limit that counts c.
+func (q *queue) crowds(c *client) bool {
+	deferred, cfg, w := q.pool.deferred.Load(), &c.f.view.Load().cfg, c.w
+	tight := func(open int64, limit int) bool { return limit > 0 && min(deferred, open) > int64(limit)-open }
+	return tight(c.f.open(), cfg.MaxConn) || tight(w.total.Load(), w.maxConns) || tight(w.engine.open(), w.engine.maxConns) ||
+		c.countedBits != 0 && tight(int64(c.f.conns.Open(c.countedKey())), cfg.Sources.MaxConn)
 }
 
 // Expired implements loop.Expirer.
