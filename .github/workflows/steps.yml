@@ -13,7 +13,7 @@ jobs:
     timeout-minutes: 90
     # .ci/run wants a bare Debian, and makes namespaces and containers of its own.
     container:
-      image: golang:1.26.8-bookworm
+      image: golang:1.27.5-bookworm
       # With cgroup v2, a private cgroup namespace has the job's processes in its root, which can then give no
       # controllers to nested containers.
       options: --privileged --init --cgroupns host --volume /var/lib/docker

@@ -16,7 +16,7 @@ import (
 // errNeedsLinux is the error of lb on this system. agent and demo have errors of their own.
 var errNeedsLinux = errors.New(`this command needs Linux: VIPs, network namespaces and epoll are parts of its kernel.
 On macOS or Windows run it in a Linux VM, in WSL 2, or in a container:
-  docker run --rm -it --privileged -v "${PWD}:/src" -w /src golang:1.26 go run ./cmd/tandem demo`)
+  docker run --rm -it --privileged -v "${PWD}:/src" -w /src golang:1.27 go run ./cmd/tandem demo`)
 
 func runLB(*config.Config, string, config.Overrides) error { return errNeedsLinux }
 

@@ -1,9 +1,9 @@
 // nfpm, kept apart from go.mod so that it never changes the versions of the product.
 module github.com/tandem-lb/tandem
 
-go 1.26.0
+go 1.27.0
 
-toolchain go1.26.8
+toolchain go1.27.5
 
 tool github.com/goreleaser/nfpm/v2/cmd/nfpm
 

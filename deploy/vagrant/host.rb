@@ -33,7 +33,7 @@ module TandemHost
     # Vagrant switches Ruby's warnings off, and warn with them.
     $stderr.puts "Building Tandem's package. The first time, that takes some minutes."
     case system("go", "run", "./deploy/release", "dist", architecture, chdir: root, out: :err)
-    when nil then stop "Building the package needs Go 1.26 or newer, and git. Install them, and run this command again."
+    when nil then stop "Building the package needs Go 1.27 or newer, and git. Install them, and run this command again."
     when false then stop "The package could not be built."
     end
   end

@@ -13,7 +13,7 @@ import (
 // problem is the error of every call on a system without network namespaces.
 var problem = &Problem{
 	Cause:  "the lab is made of Linux network namespaces, and this is " + runtime.GOOS,
-	Remedy: "run it on Linux: in a virtual machine, in WSL2 on Windows, or in a container: docker run --rm --privileged -v \"${PWD}:/src\" -w /src golang:1.26 go run ./cmd/tandem demo",
+	Remedy: "run it on Linux: in a virtual machine, in WSL2 on Windows, or in a container: docker run --rm --privileged -v \"${PWD}:/src\" -w /src golang:1.27 go run ./cmd/tandem demo",
 }
 
 // Init does nothing here.
