@@ -29,10 +29,11 @@ type sweep struct {
 	kernel  int64 // the buffers of their sockets and pipes, in bytes
 }
 
-// call runs f on the loop and waits for it. It returns false if the loop has ended.
+// call runs f on the loop and waits for it. It returns false if the loop has ended. The call is urgent, because a
+// sweep makes many, and meanwhile memory fills up and new connections may have to wait.
 func (w *worker) call(f func()) bool {
 	done := make(chan struct{})
-	if !w.Post(func() { f(); close(done) }) {
+	if !w.PostUrgent(func() { f(); close(done) }) {
 		return false
 	}
 	<-done

@@ -20,8 +20,8 @@
 // Use the loop's methods to read, write and end a registered socket, not the functions of the same names. Those
 // do not know what the loop has read ahead, or has still to write.
 //
-// Every method except [Loop.Post] and [Loop.Settle] must be called from handlers, timers and posted functions, that
-// is on the loop's own thread. Run owns that thread and every registered descriptor. When it ends, it closes the
+// A method must be called from handlers, timers and posted functions, that is on the loop's own thread, unless it says
+// otherwise, as [Loop.Post] does. Run owns that thread and every registered descriptor. When it ends, it closes the
 // descriptors that are left. System calls that cannot sleep are raw, so that the Go scheduler need not be told.
 //
 // All times come from a [Clock]. A test can give the loop a manual one, and so decide when each timer is due.

@@ -115,6 +115,8 @@ type Loop struct {
 	mu     sync.Mutex // guards posted and ended
 	posted []func()
 	ended  bool
+
+	urgent atomic.Bool // see PostUrgent
 }
 
 // New makes a loop that takes its time from clock. It shows in progress, if not nil, that it makes rounds.
@@ -286,6 +288,13 @@ func (l *Loop) Post(f func()) bool {
 	return true
 }
 
+// PostUrgent is Post for a function that must run in the present or the next round. Post waits its turn behind all
+// descriptors that are ready, which takes seconds if there are thousands and the processor is short.
+func (l *Loop) PostUrgent(f func()) bool {
+	defer l.urgent.Store(true)
+	return l.Post(f)
+}
+
 // Settle returns when the loop has run the timers that are due and has nothing left to do, or has ended. It is for tests
 // with a manual clock, and must be called from another goroutine than the loop's.
 func (l *Loop) Settle() {
@@ -318,6 +327,10 @@ func (l *Loop) Run(ctx context.Context) error {
 		l.readAhead(n)
 		for i := range l.events[:n] {
 			l.dispatch(&l.events[i])
+		}
+		if l.urgent.Load() {
+			l.urgent.Store(false)
+			l.runPosted()
 		}
 		l.runAgain()
 		if l.gate.open(l.now, n == batch, l.entries.n/batch+1) {

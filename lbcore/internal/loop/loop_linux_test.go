@@ -301,6 +301,25 @@ func TestPostedFunctionsRunInOrderAndNotAfterTheEnd(t *testing.T) {
 	}
 }
 
+func TestAnUrgentFunctionDoesNotWaitForAllReadyDescriptors(t *testing.T) {
+	l, do, _ := running(t, nil)
+	waited := make(chan uint64)
+	do(func() {
+		for range 5 * batch { // each is writable at once
+			a, b := pair(t)
+			t.Cleanup(func() { Close(b) })
+			if _, err := l.Register(a, handler(func(Events) {}), Edge); err != nil {
+				t.Error(err)
+			}
+		}
+		posted := l.Rounds()
+		l.PostUrgent(func() { waited <- l.Rounds() - posted })
+	})
+	if rounds := <-waited; rounds > 1 {
+		t.Errorf("it has waited for %d rounds", rounds)
+	}
+}
+
 func TestRegisteredDescriptorsAreClosedAtTheEnd(t *testing.T) {
 	l, do, stop := running(t, nil)
 	a, b := pair(t)
