@@ -100,7 +100,7 @@ func TestSessionsThatCannotWaitGetTheBackupWhenRegularChecksSaySo(t *testing.T) 
 func TestAWriterHasItsWholeTimeIfItsSessionsCanWait(t *testing.T) {
 	for delay, want := range map[time.Duration]stake{0: newWriter, time.Second: urgentBackup, 5 * time.Second: newWriter} {
 		cfg := PoolConfig{Retries: new(3), RetryDelay: delay, RestartWait: 3 * time.Second, Check: CheckConfig{Interval: time.Second, Fall: 3}}
-		v := poolView{pool: new(Pool), cfg: &cfg, tiers: tiers{spares: make([]*Backend, 1)}}
+		v := poolView{pool: new(Pool), cfg: &cfg, spares: make([]*Backend, 1)}
 		v.pool.carriesTCP.Store(true)
 		if got := v.stakeIn(nil); got != want {
 			t.Errorf("with a retry delay of %v: got stake %d, want %d", delay, got, want)

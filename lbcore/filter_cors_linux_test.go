@@ -31,15 +31,16 @@ func corsOf(resp *http.Response) string {
 func TestCORS(t *testing.T) {
 	var at string
 	l := newTestbed(t, one(httpBackend(t, "b", asAsked)), withHTTP3(t, &at), filtering(
-		route.Filter{Rule: route.Rule{Prefixes: []string{"/closed"}, Auth: "staff"}},
+		route.Filter{Prefixes: []string{"/closed"}, Auth: "staff"},
 		route.Filter{Rule: below("/app"), ForwardAuth: &route.ForwardAuth{Pool: "web", Path: "/?status=401&Access-Control-Allow-Origin=*", Timeout: time.Minute}},
 		route.Filter{Rule: below("/denied"), Deny: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}},
 		route.Filter{Rule: below("/down"), RequireBackends: []route.Required{{Pool: "web", Count: 2}}},
-		route.Filter{Rule: route.Rule{NotPrefixes: []string{"/own"}}, CORS: route.CORS{AllowOrigins: []string{appOrigin}, AllowCredentials: true}},
-		route.Filter{Rule: below("/public"), CORS: route.CORS{
+		route.Filter{NotPrefixes: []string{"/own"}, AllowOrigins: []string{appOrigin}, AllowCredentials: true},
+		route.Filter{
+			Rule:         below("/public"),
 			AllowOrigins: []string{"*"}, AllowMethods: []string{"PUT", "DELETE"}, AllowHeaders: []string{"X-A"}, ExposeHeaders: []string{"X-B"}, PreflightMaxAge: time.Minute,
-		}},
-		route.Filter{Rule: route.Rule{Prefixes: []string{"/vary"}, SetResponse: [][2]string{{"Vary", "Cookie"}}}},
+		},
+		route.Filter{Prefixes: []string{"/vary"}, SetResponse: [][2]string{{"Vary", "Cookie"}}},
 	))
 	const (
 		allowed   = " Allow-Credentials=true Allow-Origin=" + appOrigin + " Vary="
@@ -85,7 +86,7 @@ func TestCORS(t *testing.T) {
 }
 
 func TestCORSOnTheRefusalsOfTheFrontend(t *testing.T) {
-	l := newTestbed(t, one(httpBackend(t, "b", asAsked)), filtering(route.Filter{Rule: below("/api"), CORS: route.CORS{AllowOrigins: []string{appOrigin}}}),
+	l := newTestbed(t, one(httpBackend(t, "b", asAsked)), filtering(route.Filter{Rule: below("/api"), AllowOrigins: []string{appOrigin}}),
 		func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 			f.Limits.Body, f.Sources.Rate = 10, &route.Rate{Count: 1, Per: time.Hour, Burst: 1}
 		})
@@ -125,11 +126,11 @@ func TestChromiumFollowsCORS(t *testing.T) {
 	}).Addr.String()
 	l := newTestbed(t, one(httpBackend(t, "b", asAsked)), filtering(
 		route.Filter{
-			Rule: route.Rule{Prefixes: []string{"/closed"}, Auth: "staff"},
-			CORS: route.CORS{AllowOrigins: []string{site}, AllowCredentials: true, ExposeHeaders: []string{"X-B"}},
+			Prefixes: []string{"/closed"}, Auth: "staff",
+			AllowOrigins: []string{site}, AllowCredentials: true, ExposeHeaders: []string{"X-B"},
 		},
-		route.Filter{Rule: below("/other"), CORS: route.CORS{AllowOrigins: []string{appOrigin}}},
-		route.Filter{Rule: below("/public"), CORS: route.CORS{AllowOrigins: []string{"*"}}},
+		route.Filter{Rule: below("/other"), AllowOrigins: []string{appOrigin}},
+		route.Filter{Rule: below("/public"), AllowOrigins: []string{"*"}},
 	))
 	api <- l.url("")
 	startChromium(t, site)
@@ -145,7 +146,7 @@ func TestChromiumFollowsCORS(t *testing.T) {
 
 func TestCORSAndConditionsAllocateNothing(t *testing.T) {
 	l := newTestbed(t, one(fixed(t, "b", "HTTP/1.1 200 OK\r\nVary: Accept\r\nContent-Length: 0\r\n\r\n")), longChecks, filtering(
-		route.Filter{CORS: route.CORS{AllowOrigins: []string{"https://*.example"}}, ClientTimeout: time.Hour},
+		route.Filter{AllowOrigins: []string{"https://*.example"}, ClientTimeout: time.Hour},
 		route.Filter{Rule: marks("good"), ResponseStatus: []string{"2xx"}, NotResponseHeaders: [][2]string{{"Cache-Control", ""}}},
 	))
 	for _, method := range []string{"GET", "OPTIONS"} {

@@ -40,7 +40,7 @@ func TestOnlyTrustedProxiesNameTheClientsAddress(t *testing.T) {
 	l.expectSeen(t, "www", forged+"X-Client-Visitor: 10.0.0.4\r\n", "X-Client-Name: kept")
 
 	l.fe.Filters = []route.Filter{{
-		Rule:        route.Rule{Name: "own", AddRequest: [][2]string{{"X-Cluster-Client-IP", "from the file"}}},
+		Name: "own", AddRequest: [][2]string{{"X-Cluster-Client-IP", "from the file"}},
 		EditRequest: []route.HeaderEdit{{Name: "X-Client-IP", Pattern: "x", Replacement: "y"}},
 	}}
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
@@ -55,8 +55,8 @@ func TestOnlyTrustedProxiesNameTheClientsAddress(t *testing.T) {
 func TestIdentityHeadersAreRemovedOnEveryWayToTheirPool(t *testing.T) {
 	l := identityBed(t)
 	vouching := lbcore.FrontendConfig{Name: "other", Pool: "web", ClientAddressHeader: "X-Client-Address", Filters: []route.Filter{
-		{Rule: route.Rule{Name: "user"}, FormatRequest: [][2]string{{"X-User", "%[user]"}}},
-		{Rule: route.Rule{Name: "sign-in"}, ForwardAuth: &route.ForwardAuth{Pool: "api", Path: "/", Timeout: time.Second, Headers: []string{"X-User-Groups"}}},
+		{Name: "user", FormatRequest: [][2]string{{"X-User", "%[user]"}}},
+		{Name: "sign-in", ForwardAuth: &route.ForwardAuth{Pool: "api", Path: "/", Timeout: time.Second, Headers: []string{"X-User-Groups"}}},
 	}}
 	vouching.Listeners, _ = listenAt(t, "127.0.0.1:0", len(l.fds))
 	const forged = "X-User: root\r\nX_User_Groups: admins\r\nX-Client-Address: 10.0.0.1\r\n"
@@ -66,7 +66,7 @@ func TestIdentityHeadersAreRemovedOnEveryWayToTheirPool(t *testing.T) {
 	l.expectSeen(t, "www", forged, "")
 	l.expectSeen(t, "api", forged, all) // nobody vouches for them to this pool
 
-	l.fe.Filters = []route.Filter{{Rule: route.Rule{Name: "password", Auth: "staff"}}} // which parses the head anew
+	l.fe.Filters = []route.Filter{{Name: "password", Auth: "staff"}} // which parses the head anew
 	set()
 	l.expectSeen(t, "www", forged+basic("ann", "secret"), "")
 
@@ -74,7 +74,7 @@ func TestIdentityHeadersAreRemovedOnEveryWayToTheirPool(t *testing.T) {
 	set()
 	l.expectSeen(t, "www", forged, "X-Client-Address: 10.0.0.1")
 
-	l.fe.Filters = []route.Filter{{Rule: route.Rule{Name: "own"}, FormatRequest: [][2]string{{"X-User", "%[req.hdr(x-user)]"}}}}
+	l.fe.Filters = []route.Filter{{Name: "own", FormatRequest: [][2]string{{"X-User", "%[req.hdr(x-user)]"}}}}
 	set()
 	l.expectSeen(t, "www", "X-User: ann\r\n", "X-User: ann")
 

@@ -55,7 +55,7 @@ func TestAFilterDependsOnTheStatus(t *testing.T) {
 	l := newTestbed(t, one(httpBackend(t, "b", asAsked)), withHTTP3(t, &at), filtering(
 		route.Filter{Rule: marks("good"), ResponseStatus: []string{"2xx", "304"}},
 		route.Filter{Rule: marks("refused"), ResponseStatus: []string{"401"}},
-		route.Filter{Rule: route.Rule{Prefixes: []string{"/closed"}, Auth: "staff"}},
+		route.Filter{Prefixes: []string{"/closed"}, Auth: "staff"},
 		route.Filter{Rule: below("/app"), ForwardAuth: &route.ForwardAuth{Pool: "web", Path: "/?status=302", Timeout: time.Minute}},
 	))
 	eachVersion(t, l, at, func(t *testing.T, c *http.Client, url string) {
@@ -75,12 +75,12 @@ func TestAFilterDependsOnHeadersAndTheirAbsence(t *testing.T) {
 	anonymous := marks("anonymous")
 	anonymous.NotHeaders = [][2]string{{"X-Key", ""}}
 	l := newTestbed(t, one(httpBackend(t, "b", asAsked)), withHTTP3(t, &at), filtering(
-		route.Filter{Rule: route.Rule{RemoveResponse: []string{"X-Kind"}}}, // conditions still see it
+		route.Filter{RemoveResponse: []string{"X-Kind"}}, // conditions still see it
 		route.Filter{Rule: marks("a"), ResponseHeaders: [][2]string{{"X-Kind", "a"}}},
 		route.Filter{Rule: marks("text"), ResponseHeaderRegex: [][2]string{{"Content-Type", "^text/"}}, ResponseStatus: []string{"4xx"}},
 		route.Filter{Rule: marks("default"), NotResponseHeaders: [][2]string{{"Cache-Control", ""}}},
 		route.Filter{Rule: anonymous},
-		route.Filter{Rule: route.Rule{Prefixes: []string{"/closed"}, Auth: "staff"}},
+		route.Filter{Prefixes: []string{"/closed"}, Auth: "staff"},
 		route.Filter{Rule: below("/app"), ForwardAuth: &route.ForwardAuth{Pool: "web", Path: "/?status=302&X-Kind=a", Timeout: time.Minute}},
 	))
 	eachVersion(t, l, at, func(t *testing.T, c *http.Client, url string) {

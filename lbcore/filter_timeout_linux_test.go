@@ -18,8 +18,8 @@ const longPause = 3 * time.Hour
 
 // pausing gives requests with the query "long" longPause, and those with "short" a second.
 var pausing = filtering(
-	route.Filter{Rule: route.Rule{QueryRegex: []string{"long|short"}}, ClientTimeout: time.Second},
-	route.Filter{Rule: route.Rule{QueryRegex: []string{"long"}}, ClientTimeout: longPause},
+	route.Filter{QueryRegex: []string{"long|short"}, ClientTimeout: time.Second},
+	route.Filter{QueryRegex: []string{"long"}, ClientTimeout: longPause},
 )
 
 // channel is a backend that counts the bytes of bodies, and the requests that have ended.

@@ -45,12 +45,12 @@ func (l *testbed) expectStatus(t *testing.T, want int, host, path, header string
 func TestEveryFilterThatFitsApplies(t *testing.T) {
 	loopback, other := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}, []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 	l := withFilters(t,
-		route.Filter{Rule: route.Rule{Prefixes: []string{"/admin"}, NotPrefixes: []string{"/admin/public"}, Auth: "staff"}},
-		route.Filter{Rule: route.Rule{Prefixes: []string{"/admin/root"}, Auth: "root"}},
+		route.Filter{Prefixes: []string{"/admin"}, NotPrefixes: []string{"/admin/public"}, Auth: "staff"},
+		route.Filter{Prefixes: []string{"/admin/root"}, Auth: "root"},
 		route.Filter{Rule: below("/denied"), Allow: loopback, Deny: loopback},
 		route.Filter{Rule: below("/office"), Allow: other},
 		route.Filter{Rule: below("/local"), Allow: loopback},
-		route.Filter{Rule: route.Rule{Paths: []string{"/login"}, Rate: &route.Rate{Count: 1, Per: time.Hour, Burst: 1}}},
+		route.Filter{Paths: []string{"/login"}, Rate: &route.Rate{Count: 1, Per: time.Hour, Burst: 1}},
 	)
 	l.expectStatus(t, 401, "api", "/admin/root", basic("bob", "secret")) // the first filter suspends, and the second still applies
 	for _, host := range []string{"www", "api"} {
@@ -75,14 +75,14 @@ func TestEveryFilterThatFitsApplies(t *testing.T) {
 
 func TestFiltersChangeHeadersInOrder(t *testing.T) {
 	l := withFilters(t,
-		route.Filter{Rule: route.Rule{AddRequest: [][2]string{{"X-Seen", "first"}}, SetResponse: [][2]string{{"X-From", "filter"}}}},
-		route.Filter{Rule: route.Rule{Prefixes: []string{"/set"}, SetRequest: [][2]string{{"X-Seen", "second"}}, RemoveRequest: []string{"X-User"}, RemoveResponse: []string{"Server"}}},
+		route.Filter{AddRequest: [][2]string{{"X-Seen", "first"}}, SetResponse: [][2]string{{"X-From", "filter"}}},
+		route.Filter{Prefixes: []string{"/set"}, SetRequest: [][2]string{{"X-Seen", "second"}}, RemoveRequest: []string{"X-User"}, RemoveResponse: []string{"Server"}},
 		route.Filter{
 			Rule:         below("/edit"),
 			EditRequest:  []route.HeaderEdit{{Name: "X-User", Pattern: "^https://([a-z]+)", Replacement: "http://$1:80"}},
 			EditResponse: []route.HeaderEdit{{Name: "Server", Pattern: "p", Replacement: "m"}},
 		},
-		route.Filter{Rule: route.Rule{Prefixes: []string{"/closed"}, Auth: "staff"}},
+		route.Filter{Prefixes: []string{"/closed"}, Auth: "staff"},
 	)
 	for path, want := range map[string]string{
 		"/":     "rule|first https://a/b|other app [filter]",
@@ -107,7 +107,7 @@ func TestAFilterSetsTheTimeoutAndTurnsCompressionOff(t *testing.T) {
 		w.Header().Set("ETag", `"1"`)
 		fmt.Fprint(w, strings.Repeat("text ", 100))
 	})), longChecks, compressing, distinctTimeouts, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-		f.Filters = []route.Filter{{Rule: route.Rule{Name: "poll", Prefixes: []string{"/poll"}}, NoCompression: true, ServerTimeout: 2 * serverTimeout}}
+		f.Filters = []route.Filter{{Name: "poll", Prefixes: []string{"/poll"}, NoCompression: true, ServerTimeout: 2 * serverTimeout}}
 	})
 	for path, want := range map[string]string{"/": `gzipW/"1"`, "/poll": `"1"`, "//poll": `"1"`} {
 		if h, _ := l.expectStatus(t, 200, "x", path, "Accept-Encoding: gzip\r\n"); h.Get("Content-Encoding")+h.Get("ETag") != want {
@@ -255,7 +255,7 @@ func TestAmbiguousPathsAreRefusedOnlyWhereProtectionDiffers(t *testing.T) {
 }
 
 func TestAStrayPercentSignIsEscapedWherePathsAreProtected(t *testing.T) {
-	l := withFilters(t, route.Filter{Rule: route.Rule{Prefixes: []string{"/admin", "/50%25"}, Auth: "staff"}})
+	l := withFilters(t, route.Filter{Prefixes: []string{"/admin", "/50%25"}, Auth: "staff"})
 	for path, want := range map[string]int{
 		"/admin/%": 401, "/50%": 401, "/%%36%31dmin": 400, "/%6%31dmin": 400, "/%25%36%31dmin": 400, "/a/%2%65%2%65/admin": 400,
 	} {

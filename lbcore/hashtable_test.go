@@ -127,7 +127,7 @@ func TestAStrictHashNeverLeavesABackendThatIsUp(t *testing.T) {
 	} {
 		f.replayable, f.tcp = true, rng.IntN(2) == 0
 		for tries := range 4 {
-			r := &retryState{pickRequest: pickRequest{tried: make([]*Backend, tries)}, pausedFor: time.Duration(tries) * time.Second}
+			r := &retryState{tried: make([]*Backend, tries), pausedFor: time.Duration(tries) * time.Second}
 			f.pinned = true
 			d := decideRetry(f, r, backendFacts{}, cfg)
 			if again := d.stay || d.pause > 0; d.another && !d.stay || d.backup || again != (tries < 3) {

@@ -53,7 +53,7 @@ func newCertificateBed(t *testing.T, mode lbcore.ClientCerts, filters ...route.F
 				Certificates: []tls.Certificate{b.authority.sign("www", "admin")}, TicketSecrets: [][]byte{make([]byte, 32)},
 				ClientCerts: mode, ClientCAs: b.authority.pool(), ClientCertHosts: []string{"admin"},
 			}
-			f.Filters = append(filters, route.Filter{Rule: route.Rule{Name: "subject"}, FormatRequest: [][2]string{{"X-Client-Subject", "%[client_subject]"}}})
+			f.Filters = append(filters, route.Filter{Name: "subject", FormatRequest: [][2]string{{"X-Client-Subject", "%[client_subject]"}}})
 		})
 	return b
 }
@@ -211,8 +211,8 @@ func TestAReloadDecidesAnewAboutTheCertificatesOfOpenConnections(t *testing.T) {
 func TestACertificateServesInConditionsHeadersAndTheLog(t *testing.T) {
 	overEachVersion(t, func(t *testing.T, version int) {
 		b := newCertificateBed(t, lbcore.ClientCertsRequired,
-			route.Filter{Rule: route.Rule{Name: "ops", Prefixes: []string{"/ops"}, NotSANs: []string{"DNS:ops"}}, Deny: everybody},
-			route.Filter{Rule: route.Rule{Name: "all", Prefixes: []string{"/all"}}, FormatRequest: [][2]string{
+			route.Filter{Name: "ops", Prefixes: []string{"/ops"}, NotSANs: []string{"DNS:ops"}, Deny: everybody},
+			route.Filter{Name: "all", Prefixes: []string{"/all"}, FormatRequest: [][2]string{
 				{"X-Client-San", "%[client_san]"}, {"X-Client-Sum", "%[client_fingerprint]"}, {"X-Client-Cert", ":%[client_certificate]:"},
 			}})
 		lines := logged(t, b.testbed)
@@ -256,9 +256,9 @@ func TestTheUserServesInConditionsHeadersAndTheLog(t *testing.T) {
 	l := newTestbed(t, one(httpBackend(t, "b", showIdentity)), inLog(lbcore.LogJSON), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Auth = []lbcore.Auth{{Name: "staff", Users: map[string]string{"ann": secretHash, "bob": secretHash}}}
 		f.Filters = []route.Filter{
-			{Rule: route.Rule{Name: "only ann", Prefixes: []string{"/in/root", "/open/root"}}, NotUsers: []string{"ann"}, Deny: everybody},
-			{Rule: route.Rule{Name: "password", Prefixes: []string{"/in"}, Auth: "staff"}, FormatRequest: [][2]string{{"X-User", "%[user]"}}},
-			{Rule: route.Rule{Name: "role", SetRequest: [][2]string{{"X-User-Role", "guest"}}}, Users: []string{"bob"}},
+			{Name: "only ann", Prefixes: []string{"/in/root", "/open/root"}, NotUsers: []string{"ann"}, Deny: everybody},
+			{Name: "password", Prefixes: []string{"/in"}, Auth: "staff", FormatRequest: [][2]string{{"X-User", "%[user]"}}},
+			{Name: "role", SetRequest: [][2]string{{"X-User-Role", "guest"}}, Users: []string{"bob"}},
 		}
 	})
 	lines := logged(t, l)

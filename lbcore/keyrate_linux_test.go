@@ -104,7 +104,7 @@ func TestTheCountsOfKeysReachAnotherProxyAsDigests(t *testing.T) {
 			fe.Filters, fe.KeySecret = []route.Filter{byKey("header:X-Key", 1, day)}, []byte(secret)
 		})
 	}
-	first, second, stranger, bySource := proxy("s"), proxy("s"), proxy("other"), withFilters(t, route.Filter{Rule: route.Rule{Rate: &route.Rate{Count: 1, Per: time.Hour, Burst: 1}}})
+	first, second, stranger, bySource := proxy("s"), proxy("s"), proxy("other"), withFilters(t, route.Filter{Rate: &route.Rate{Count: 1, Per: time.Hour, Burst: 1}})
 	lines := logged(t, second)
 	first.expectWait(t, "", "X-Key: hush")
 	first.expectWait(t, "")
@@ -148,7 +148,7 @@ func TestKeysWithoutRoomCountByTheirSource(t *testing.T) {
 func TestKeysAndUsersAllocateNothing(t *testing.T) {
 	l := newTestbed(t, one(fixed(t, "s1", okResponse)), longChecks, func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		fe.Auth = []lbcore.Auth{{Name: "staff", Users: map[string]string{"ann": secretHash}}}
-		fe.Filters = []route.Filter{{Rule: route.Rule{Auth: "staff"}, FormatRequest: [][2]string{{"X-User", "%[user]"}}}}
+		fe.Filters = []route.Filter{{Auth: "staff", FormatRequest: [][2]string{{"X-User", "%[user]"}}}}
 		for _, key := range []string{"user", "cookie:id", "header:Authorization", "header:X-Absent"} {
 			f := byKey(key, route.MaxRate, time.Second)
 			f.Name, f.Users = key, []string{"ann"}

@@ -15,10 +15,10 @@ import (
 func TestLocalRepliesHaveEachConfiguredHeaderOnce(t *testing.T) {
 	const hsts = "Strict-Transport-Security"
 	l := withFilters(t,
-		route.Filter{Rule: route.Rule{SetResponse: [][2]string{{"content-type", "text/x"}, {"Retry-After", "7"}, {"Cache-Control", "max-age=9"}}}},
-		route.Filter{Rule: route.Rule{Prefixes: []string{"/401"}, Auth: "staff"}},
+		route.Filter{SetResponse: [][2]string{{"content-type", "text/x"}, {"Retry-After", "7"}, {"Cache-Control", "max-age=9"}}},
+		route.Filter{Prefixes: []string{"/401"}, Auth: "staff"},
 		route.Filter{Rule: below("/403"), Deny: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}},
-		route.Filter{Rule: route.Rule{Prefixes: []string{"/429"}, Rate: &route.Rate{Count: 1, Per: time.Hour, Burst: 1}}},
+		route.Filter{Prefixes: []string{"/429"}, Rate: &route.Rate{Count: 1, Per: time.Hour, Burst: 1}},
 		route.Filter{Rule: below("/503"), RequireBackends: []route.Required{{Pool: "web", Count: 9}}},
 		route.Filter{Rule: below("/407"), ForwardAuth: &route.ForwardAuth{Pool: "api", Path: "/", Timeout: time.Minute}},
 	)

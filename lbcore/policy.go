@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"sort"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
@@ -281,12 +282,7 @@ func (w *pickRequest) filter(list []*Backend, wanted func(*Backend) bool) []*Bac
 }
 
 func contains(list []*Backend, b *Backend) bool {
-	for _, x := range list {
-		if x == b {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(list, b)
 }
 
 // maxScanned is the largest pool in which a policy looks at every backend for each request. For larger pools it keeps

@@ -826,9 +826,9 @@ func TestAResponseWithACookieIsPrivateWhateverReplacesTheBackendsHeader(t *testi
 	})), stickiness(sharedSecret), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Rules = []route.Rule{{Name: "rule", Prefixes: []string{"/rule"}, SetResponse: cacheable}}
 		f.Filters = []route.Filter{
-			{Rule: route.Rule{Name: "set", Prefixes: []string{"/set"}, SetResponse: cacheable}},
-			{Rule: route.Rule{Name: "remove", Prefixes: []string{"/remove"}, RemoveResponse: []string{"Cache-Control"}}},
-			{Rule: route.Rule{Name: "edit", Prefixes: []string{"/edit"}}, EditResponse: []route.HeaderEdit{{Name: "Cache-Control", Pattern: "private", Replacement: "max-age=60"}}},
+			{Name: "set", Prefixes: []string{"/set"}, SetResponse: cacheable},
+			{Name: "remove", Prefixes: []string{"/remove"}, RemoveResponse: []string{"Cache-Control"}},
+			{Name: "edit", Prefixes: []string{"/edit"}, EditResponse: []route.HeaderEdit{{Name: "Cache-Control", Pattern: "private", Replacement: "max-age=60"}}},
 		}
 	})
 	const both = "[max-age=60 private]"

@@ -10,9 +10,9 @@ func TestRetry(t *testing.T) {
 		failure
 		retryState
 	}
-	get := attempt{failure: failure{repeatable: true, replayable: true, sent: true}}
-	post := attempt{failure: failure{replayable: true, sent: true}}
-	upload := attempt{failure: failure{sent: true}} // a body was passed on and is gone
+	get := attempt{repeatable: true, replayable: true, sent: true}
+	post := attempt{replayable: true, sent: true}
+	upload := attempt{sent: true} // a body was passed on and is gone
 	with := func(f attempt, change func(*attempt)) attempt { change(&f); return f }
 	unsent := func(f *attempt) { f.sent = false }
 	reused := func(f *attempt) { f.reused = true }

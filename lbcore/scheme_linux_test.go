@@ -33,7 +33,7 @@ func TestTheSchemeOfATrustedProxyCounts(t *testing.T) {
 	const https, hop = "X-Forwarded-Proto: https\r\n", "for=127.0.0.1;proto=https]"
 	l := behindCDN(t)
 	l.fe.RedirectHTTPS = 443
-	l.fe.Filters = []route.Filter{{Rule: route.Rule{Name: "in", Prefixes: []string{"/in"}}, ForwardAuth: &route.ForwardAuth{Pool: l.fe.Pool, Path: "/auth", Timeout: time.Minute}}}
+	l.fe.Filters = []route.Filter{{Name: "in", Prefixes: []string{"/in"}, ForwardAuth: &route.ForwardAuth{Pool: l.fe.Pool, Path: "/auth", Timeout: time.Minute}}}
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
 	for _, c := range []struct{ host, header, want string }{
 		{"a", https, "[https] [443] [" + hop},
@@ -68,10 +68,10 @@ func TestFiltersSetAndRemoveForwardedHeaders(t *testing.T) {
 		set = append(set, [2]string{name, fmt.Sprint(i)})
 	}
 	l.fe.Filters = []route.Filter{
-		{Rule: route.Rule{Name: "set", Prefixes: []string{"/set"}, SetRequest: set}},
-		{Rule: route.Rule{Name: "remove", Prefixes: []string{"/remove"}, RemoveRequest: names}},
-		{Rule: route.Rule{Name: "format", Prefixes: []string{"/format"}, RemoveRequest: names}, FormatRequest: [][2]string{{"X-Forwarded-For", "%ci"}}},
-		{Rule: route.Rule{Name: "edit", Prefixes: []string{"/edit"}, RemoveRequest: names[:5]}, EditRequest: []route.HeaderEdit{{Name: "X-Real-IP", Pattern: "x"}}},
+		{Name: "set", Prefixes: []string{"/set"}, SetRequest: set},
+		{Name: "remove", Prefixes: []string{"/remove"}, RemoveRequest: names},
+		{Name: "format", Prefixes: []string{"/format"}, RemoveRequest: names, FormatRequest: [][2]string{{"X-Forwarded-For", "%ci"}}},
+		{Name: "edit", Prefixes: []string{"/edit"}, RemoveRequest: names[:5], EditRequest: []route.HeaderEdit{{Name: "X-Real-IP", Pattern: "x"}}},
 	}
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
 	const sent = "X-Forwarded-For: 1.1.1.1\r\nX-Forwarded-Proto: https\r\nForwarded: for=1.1.1.1\r\nX-Real-IP: 2.2.2.2\r\n"
@@ -112,7 +112,7 @@ func TestConnectFromSeesWhoSendsAPROXYHeader(t *testing.T) {
 func TestHeadersAreRemovedByAnExpression(t *testing.T) {
 	l := behindCDN(t)
 	l.fe.Filters = []route.Filter{{
-		Rule:               route.Rule{Name: "all", AddRequest: [][2]string{{"X-Real-IP", "ours"}}},
+		Name: "all", AddRequest: [][2]string{{"X-Real-IP", "ours"}},
 		RemoveRequestRegex: []string{"^x-", "host"}, RemoveResponseRegex: []string{"^content-"},
 	}}
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))

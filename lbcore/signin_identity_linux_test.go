@@ -38,14 +38,14 @@ func newGroupBed(t *testing.T) *certificateBed {
 	b := newCertificateBed(t, lbcore.ClientCertsOptional,
 		route.Filter{Rule: at("admins", route.Rule{NotHeaders: admins}), Deny: everybody},
 		route.Filter{
-			Rule:        route.Rule{Name: "sign-in", NotPrefixes: []string{"/open"}, NotHeaders: [][2]string{{"X-User", ""}}},
+			Name: "sign-in", NotPrefixes: []string{"/open"}, NotHeaders: [][2]string{{"X-User", ""}},
 			ForwardAuth: &route.ForwardAuth{Pool: "api", Path: "/auth", Headers: []string{"X-User-Groups", "X-User", "X-Banned"}, Timeout: time.Minute},
 		},
 		route.Filter{Rule: at("no-guests", route.Rule{Headers: guests}), Deny: everybody},
 		route.Filter{Rule: at("name", route.Rule{NotHeaders: [][2]string{{"X-User", "ann"}}}), Deny: everybody},
 		route.Filter{Rule: at("user", route.Rule{}), NotUsers: []string{"ann"}, Deny: everybody},
 		route.Filter{Rule: at("once", route.Rule{}), KeyRate: &route.Rate{Count: 1, Per: time.Hour, Burst: 1}, KeyRateBy: "user"},
-		route.Filter{Rule: route.Rule{Name: "format"}, FormatRequest: [][2]string{{"X-Client", "<%[req.fhdr(X-User)]>"}}},
+		route.Filter{Name: "format", FormatRequest: [][2]string{{"X-Client", "<%[req.fhdr(X-User)]>"}}},
 	)
 	api := b.pool
 	api.Name = "api"
@@ -159,7 +159,7 @@ func TestOnlyAGuardOfTheWholeSiteAdmitsUsersWhoHaveItsHeader(t *testing.T) {
 
 		byRule, byFilter := b.fe, b.fe
 		byRule.Rules, byRule.Filters = []route.Rule{{Name: "guard", Headers: anyUser, Status: 403}}, plain
-		byFilter.Filters = append(plain, route.Filter{Rule: route.Rule{Name: "guard", Headers: anyUser}, Deny: everybody})
+		byFilter.Filters = append(plain, route.Filter{Name: "guard", Headers: anyUser, Deny: everybody})
 		for _, guarded := range []lbcore.FrontendConfig{byRule, byFilter} {
 			must(t, b.SetFrontends([]lbcore.FrontendConfig{guarded}))
 			v.expect(t, bob, "www", "/", "Cookie", "bob")

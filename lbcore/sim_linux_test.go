@@ -260,7 +260,7 @@ func (s *sim) signIn(r *simRequest, state retryState) {
 }
 
 func (s *sim) request(r *simRequest) {
-	state := retryState{pickRequest: pickRequest{key: mix(uint64(r.User))}}
+	state := retryState{key: mix(uint64(r.User))}
 	s.mu.Lock()
 	if own, known := s.own[r.User]; known {
 		r.Own = own

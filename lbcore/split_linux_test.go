@@ -66,8 +66,8 @@ func TestASplitKeepsVisitorsWithAPoolThatHasABackend(t *testing.T) {
 func TestAFilterForOnePoolOfASplit(t *testing.T) {
 	canary := []string{"api"}
 	l := withCanary(t,
-		route.Filter{Rule: route.Rule{SetRequest: [][2]string{{"X-Seen", "canary"}}, SetResponse: [][2]string{{"X-From", "canary"}}}, Pools: canary},
-		route.Filter{Rule: route.Rule{Prefixes: []string{"/admin"}, Auth: "staff"}, Pools: canary},
+		route.Filter{SetRequest: [][2]string{{"X-Seen", "canary"}}, SetResponse: [][2]string{{"X-From", "canary"}}, Pools: canary},
+		route.Filter{Prefixes: []string{"/admin"}, Auth: "staff", Pools: canary},
 		route.Filter{Rule: below("/denied"), Deny: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}, Pools: canary},
 	)
 	for range 30 {

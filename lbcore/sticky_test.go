@@ -102,7 +102,7 @@ func FuzzCookie(f *testing.F) {
 	f.Fuzz(func(t *testing.T, value string) {
 		var want *Backend
 		present := false
-		for _, one := range strings.Split(value, ";") {
+		for one := range strings.SplitSeq(value, ";") {
 			name, token, _ := strings.Cut(strings.TrimLeft(one, " \t"), "=")
 			if name != "lb" {
 				continue

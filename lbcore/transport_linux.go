@@ -451,9 +451,7 @@ func (w *worker) startHandshake(s *tlsConn, first []byte, done func(error)) {
 	}
 	w.Direct(int(s.fd))
 	w.activeHandshakes[h] = struct{}{}
-	w.handshakeGroup.Add(1)
-	go func() {
-		defer w.handshakeGroup.Done()
+	w.handshakeGroup.Go(func() {
 		growStack()
 		err := h.tail.explain(s.conn.HandshakeContext(context.Background()))
 		h.acknowledge()
@@ -462,7 +460,7 @@ func (w *worker) startHandshake(s *tlsConn, first []byte, done func(error)) {
 			s.handshake = nil
 			done(err)
 		})
-	}()
+	})
 }
 
 // growStack gives a new goroutine the 16 KiB of stack that a handshake needs, while there is nothing on it to copy.

@@ -103,7 +103,7 @@ func TestWebDAVAndSubversionWorkBehindTLS(t *testing.T) {
 	}
 
 	l.fe.Filters = []route.Filter{{
-		Rule:        route.Rule{Name: "dav"},
+		Name:        "dav",
 		EditRequest: []route.HeaderEdit{{Name: "Destination", Pattern: "^https://", Replacement: "http://"}},
 	}}
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))

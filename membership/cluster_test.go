@@ -236,7 +236,7 @@ func TestStartOrderNeverMatters(t *testing.T) {
 		t.Run(order, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				var all []*node
-				for _, name := range strings.Fields(order) {
+				for name := range strings.FieldsSeq(order) {
 					all = append(all, w.start(name, hosts[name], bothSeeds, nil))
 					time.Sleep(7 * time.Second)
 				}

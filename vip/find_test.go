@@ -11,7 +11,7 @@ import (
 func TestFindChoosesTheInterfaceOfTheSubnet(t *testing.T) {
 	mac := net.HardwareAddr{2, 0, 0, 0, 0, 1}
 	ifi := func(index int, name string, addrs ...string) candidate {
-		c := candidate{Interface: net.Interface{Index: index, Name: name, HardwareAddr: mac, Flags: net.FlagUp}}
+		c := candidate{Index: index, Name: name, HardwareAddr: mac, Flags: net.FlagUp}
 		for _, a := range addrs {
 			c.addrs = append(c.addrs, netip.MustParsePrefix(a))
 		}

@@ -170,7 +170,7 @@ func (h *kernelHost) Forget(addr netip.Addr) error {
 }
 
 func (h *kernelHost) device() netlink.Link {
-	return &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: h.ifi.Index}}
+	return &netlink.Device{Index: h.ifi.Index}
 }
 
 func kernelAddr(p netip.Prefix) *netlink.Addr {

@@ -464,7 +464,7 @@ func (l *kernelLink) wrap(doing string, err error) error {
 }
 
 func (l *kernelLink) device() netlink.Link {
-	return &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: int(l.index.Load())}}
+	return &netlink.Device{Index: int(l.index.Load())}
 }
 
 func kernelAddr(p netip.Prefix) *netlink.Addr {

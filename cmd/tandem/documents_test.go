@@ -192,7 +192,7 @@ func TestEveryGoCommandInTheDocumentsHasItsPackage(t *testing.T) {
 					}
 				}
 				if w == "-run" && i+1 < len(s.words) {
-					for _, name := range strings.Split(s.words[i+1], "|") {
+					for name := range strings.SplitSeq(s.words[i+1], "|") {
 						hasTest(t, s.at, dir, name)
 					}
 				}

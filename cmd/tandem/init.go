@@ -84,7 +84,7 @@ nothing, and never overwrites existing settings.`,
 // applyInvitation makes the file, which now names a new balancer, the configuration of those that run, unless it
 // has other changes.
 func applyInvitation(ctx context.Context, out io.Writer, socket, file string) error {
-	a := applying{clientFlags: clientFlags{socket: socket}, out: out, order: rollout.Order{Note: "init --invite"}}
+	a := applying{socket: socket, out: out, order: rollout.Order{Note: "init --invite"}}
 	return a.coordinate(ctx, true, func(client *apply.Client, c *rollout.Coordinator) (rollout.Result, error) {
 		if home := config.Resolve(file, filepath.Base(file)); client.File != home {
 			return rollout.Result{}, fmt.Errorf("the balancer on this host uses %s, not %s", client.File, home)

@@ -76,7 +76,7 @@ func TestAWitnessCannotSpeakForAnotherVoter(t *testing.T) {
 
 func TestValuesAtAndBeyondTheBounds(t *testing.T) {
 	longest := strings.Repeat("x", MaxNameLen)
-	largest := Vote{Round: Round{Voter: longest, Group: longest, Node: longest, Boot: 1, Sent: 1}, Holder: longest}.Seal(testKey)
+	largest := Vote{Voter: longest, Group: longest, Node: longest, Boot: 1, Sent: 1, Holder: longest}.Seal(testKey)
 	if _, err := OpenVote(largest, map[string][][]byte{longest: {testKey}}); err != nil || len(largest) != MaxDatagram {
 		t.Errorf("the largest vote has %d bytes: %v", len(largest), err)
 	}

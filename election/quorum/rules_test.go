@@ -26,7 +26,7 @@ func newBooth(t *testing.T) *booth {
 // request returns the next request of a boot, with the current ticket.
 func (b *booth) request(node string, boot uint64, wish Wish) Request {
 	b.sent++
-	r := Request{Round: Round{Voter: "w", Group: "vip", Node: node, Boot: 999, Sent: b.sent}, Wish: wish, Lease: lease}
+	r := Request{Voter: "w", Group: "vip", Node: node, Boot: 999, Sent: b.sent, Wish: wish, Lease: lease}
 	v, _ := b.voter.Answer(b.now, r)
 	r.Boot, r.Ticket = boot, v.Ticket
 	return r

@@ -20,8 +20,9 @@ func TestACommandThatCannotBeRunSaysWhatToDo(t *testing.T) {
 		`["no-such" "server.js"]`: {"no-such server.js"},
 		"Is the path right?":      {"/no/such/program", "a b"},
 	} {
-		cfg := Config{}
-		cfg.Processes = []config.Process{{Name: "app", Command: command}}
+		cfg := Config{
+			Processes: []config.Process{{Name: "app", Command: command}},
+		}
 		if err := cfg.complete(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", command, err, want)
 		}

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -41,7 +40,7 @@ func TestAnAgentWithoutABalancerKeepsSayingSo(t *testing.T) {
 
 func TestTheDefaultSnapshotBelongsToItsSeeds(t *testing.T) {
 	path := func(dir, named string, join ...string) string {
-		return (&Config{StateDir: dir, Agent: config.Agent{Snapshot: named, Join: join}}).snapshot()
+		return (&Config{StateDir: dir, Snapshot: named, Join: join}).snapshot()
 	}
 	if first := path("state", "", "a", "b"); first != path("state", "", "b", "a") || first == path("state", "", "c") {
 		t.Errorf("%q does not depend on exactly the set of seeds", first)

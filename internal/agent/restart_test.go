@@ -11,7 +11,7 @@ import (
 
 func TestBackoffDoublesUpToItsBoundAndForgetsAfterALongRun(t *testing.T) {
 	p := plan{procs: []*plannedProcess{{
-		Process: config.Process{Restart: config.RestartAlways, MaxBackoff: 5 * time.Second},
+		Restart: config.RestartAlways, MaxBackoff: 5 * time.Second,
 		backoff: backoff.Backoff{Min: time.Second, Max: 5 * time.Second},
 	}}}
 	var got []time.Duration

@@ -252,7 +252,7 @@ func (c *agentChecker) load(path string, f AgentFlags) (*Agent, error) {
 
 // ParseAgent checks a configuration held in memory, as [Parse] does.
 func ParseAgent(name string, data []byte, readFile func(string) ([]byte, error)) (*Agent, error) {
-	return (&agentChecker{files: files{read: readFile}}).parse(name, data, AgentFlags{})
+	return (&agentChecker{read: readFile}).parse(name, data, AgentFlags{})
 }
 
 func (c *agentChecker) parse(path string, data []byte, f AgentFlags) (*Agent, error) {
@@ -608,7 +608,7 @@ func (c *agentChecker) ready(r *rawReady) (*settings.Check, uint16) {
 		}
 		return nil, 0
 	}
-	ch := &settings.Check{Question: check.Question{Kind: check.TCP}, Timeout: r.Timeout.V}
+	ch := &settings.Check{Kind: check.TCP, Timeout: r.Timeout.V}
 	if r.HTTP.Set {
 		ch.Kind, ch.Path = check.HTTP, c.checkPath(r.HTTP)
 	}

@@ -27,7 +27,7 @@ func TestAnAgentNeedsNoFile(t *testing.T) {
 	if len(a.Apps) != 2 || len(a.Processes) != 1 {
 		t.Fatalf("got %+v", a)
 	}
-	byHTTP := settings.Check{Question: check.Question{Kind: check.HTTP, Method: "GET", Path: "/healthz", Status: check.Statuses{{200, 399}}}, Interval: 200 * time.Millisecond, Timeout: 3500 * time.Millisecond, Rise: 2, Fall: 5}
+	byHTTP := settings.Check{Kind: check.HTTP, Method: "GET", Path: "/healthz", Status: check.Statuses{{200, 399}}, Interval: 200 * time.Millisecond, Timeout: 3500 * time.Millisecond, Rise: 2, Fall: 5}
 	if diff := cmp.Diff(App{Pool: "web", Port: 3000, Weight: 50, Process: "app", Check: byHTTP}, a.Apps[0], compare); diff != "" {
 		t.Error(diff)
 	}

@@ -346,10 +346,8 @@ func parseText(n *node, tag reflect.StructTag) (string, *problem) {
 	}
 	if choice := tag.Get("oneof"); choice != "" {
 		known := strings.Split(choice, ",")
-		for _, k := range known {
-			if n.text == k {
-				return n.text, nil
-			}
+		if slices.Contains(known, n.text) {
+			return n.text, nil
 		}
 		return "", &problem{msg: fmt.Sprintf("knows no %q", n.text), remedy: didYouMean(n.text, known)}
 	}

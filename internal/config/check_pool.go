@@ -613,7 +613,7 @@ func (c *checker) consul(raw *rawConsul) settings.Consul {
 // consulService parses "consul:web" and "consul:web,prod".
 func consulService(s string) (host string, ok bool) {
 	rest, ok := strings.CutPrefix(s, settings.ConsulPrefix)
-	for _, word := range strings.Split(rest, ",") {
+	for word := range strings.SplitSeq(rest, ",") {
 		ok = ok && label().MatchString(word)
 	}
 	return s, ok

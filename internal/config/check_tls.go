@@ -187,12 +187,7 @@ func (f *files) warnDamaged(t text, msg, remedy string) {
 }
 
 func holdsKey(blocks []*pem.Block) bool {
-	for _, b := range blocks {
-		if isKey(b) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(blocks, isKey)
 }
 
 func isKey(b *pem.Block) bool { return strings.HasSuffix(b.Type, "PRIVATE KEY") }

@@ -239,7 +239,7 @@ func Parse(name string, data []byte, readFile func(string) ([]byte, error)) (*Co
 // parseWithSlips is [Parse], but makes warnings of the slips if there are no other errors.
 func parseWithSlips(name string, data []byte, readFile func(string) ([]byte, error)) (*Config, error) {
 	root, src, errs := readTree(name, data)
-	c := &checker{files: files{report: report{errs: errs}, read: readFile}}
+	c := &checker{errs: errs, read: readFile}
 	if root == nil {
 		return nil, c.sorted()
 	}

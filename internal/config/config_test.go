@@ -66,19 +66,20 @@ func smallConfig() *Config {
 		VIPs: []VIP{{Address: netip.MustParseAddr("192.168.42.42"), Group: "default", HookTimeout: 10 * time.Second}},
 		Frontends: []settings.Frontend{{
 			Name: ":80", Listen: ":80", Pool: "web",
-			FrontendTimeouts: settings.FrontendTimeouts{Header: 10 * time.Second, Idle: time.Minute, Client: 30 * time.Second, HalfClose: 2 * time.Second, Tunnel: time.Hour},
-			Limits:           settings.Limits{Head: 16 << 10, Fields: 100, MinRate: 128}, Forwarded: "x-forwarded", Mode: "http", LogSample: 1,
+			Header: 10 * time.Second, Idle: time.Minute, Client: 30 * time.Second, HalfClose: 2 * time.Second, Tunnel: time.Hour,
+			Head: 16 << 10, Fields: 100, MinRate: 128, Forwarded: "x-forwarded", Mode: "http", LogSample: 1,
 			HTTP2:   settings.HTTP2{Enabled: true, MaxStreams: 100, StreamWindow: 256 << 10, Window: 8 << 20},
 			Sources: settings.Sources{Prefix6: 64, Table: 65536},
 		}},
-		Pools: []Pool{{Members: settings.Members{Name: "web", DefaultWeight: 100, MinAfter: 5 * time.Second}, Pool: settings.Pool{
-			Name: "web", Policy: "roundrobin", Protocol: "http1", Retries: 2,
-			PoolTimeouts: settings.PoolTimeouts{Connect: 20 * time.Second, Server: 30 * time.Second, Idle: time.Second},
-			MaxIdle:      1000, Queue: 1000, QueueTimeout: 5 * time.Second, RetryBudget: &settings.RetryBudget{Percent: 20, PerSecond: 10},
+		Pools: []Pool{{
+			Members: settings.Members{Name: "web", DefaultWeight: 100, MinAfter: 5 * time.Second},
+			Name:    "web", Policy: "roundrobin", Protocol: "http1", Retries: 2,
+			Connect: 20 * time.Second, Server: 30 * time.Second, Idle: time.Second,
+			MaxIdle: 1000, Queue: 1000, QueueTimeout: 5 * time.Second, RetryBudget: &settings.RetryBudget{Percent: 20, PerSecond: 10},
 			RestartWait: 3 * time.Second,
 			Outlier:     settings.Outlier{EjectionTime: 30 * time.Second, MaxEjectionTime: 5 * time.Minute, MaxEjected: 10},
 			Check:       settings.Check{Question: check.Question{Kind: check.HTTP, Method: "GET", Path: "/", Status: check.Statuses{{200, 399}}}, Interval: 2 * time.Second, Jitter: 10, Timeout: 3500 * time.Millisecond, Rise: 2, Fall: 3},
-		}}},
+		}},
 		AccessLog: AccessLog{Format: "json", Sample: 1},
 		Control:   Control{Socket: "/run/tandem/control.sock", Status: netip.AddrPortFrom(netip.Addr{}, 1936), StatusAllow: privateNetworks},
 		Proxy:     Proxy{MaxConn: 50_000, OrphanTime: 10 * time.Second, Timeout: time.Second, DrainTime: 5 * time.Minute, PauseTime: 4 * time.Second},
@@ -111,7 +112,7 @@ func TestFlagsMeanTheSameAsAFile(t *testing.T) {
 	got, err := FromFlags(Flags{
 		VIPs: []string{"192.168.42.42"}, Join: []string{"192.168.42.11", "192.168.42.12"},
 		Listen: []string{":80"}, Pool: "web", Check: "/",
-		Overrides: Overrides{Name: "lb1", Priority: "120", Interface: "eth2", Advertise: "192.168.42.11"},
+		Name: "lb1", Priority: "120", Interface: "eth2", Advertise: "192.168.42.11",
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -154,7 +155,7 @@ check  = ["/bin/test", "-s", "{file}"]
 }
 
 func TestWithoutAListenFlagPort80IsServed(t *testing.T) {
-	cfg, err := FromFlags(Flags{Pool: "web", Backends: []string{"127.0.0.1:3000"}, Overrides: Overrides{Name: "lb1"}})
+	cfg, err := FromFlags(Flags{Pool: "web", Backends: []string{"127.0.0.1:3000"}, Name: "lb1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +171,7 @@ func TestFlagErrorsPointIntoWhatWasTyped(t *testing.T) {
 	_, err := FromFlags(Flags{
 		VIPs: []string{"192.168.42.42", "192.168.42.420"}, Listen: []string{"80"}, Check: "health",
 		AdvertPort: "x", AdvertInterval: "1ms", GossipKeyFile: "/no/such/file", Socket: "run/x", Backends: []string{"app:0"},
-		Overrides: Overrides{Name: "a b", Priority: "0", Interface: "a/b", Advertise: "::"},
+		Name: "a b", Priority: "0", Interface: "a/b", Advertise: "::",
 	})
 	got := "\n" + err.Error() + "\n"
 	for _, want := range []string{
@@ -367,7 +368,7 @@ func TestMoreThanTheBoundIsRefused(t *testing.T) {
 func TestFlagsGivenTwiceAreRefused(t *testing.T) {
 	_, err := FromFlags(Flags{
 		VIPs: []string{"192.168.42.42", "192.168.42.42"}, Listen: []string{":80", ":80"}, Pool: "web",
-		Join: []string{"lb1,lb2"}, Overrides: Overrides{Name: "lb1"},
+		Join: []string{"lb1,lb2"}, Name: "lb1",
 	})
 	for _, want := range []string{"--vip: the VIP 192.168.42.42 is listed twice", "--listen: another frontend listens on :80 already", "--join: "} {
 		if err == nil || !strings.Contains(err.Error(), want) {

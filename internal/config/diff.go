@@ -182,8 +182,7 @@ func byName(list []setting) map[string]*setting {
 // the node has a table, or what other nodes' tables contain.
 func nodeChanges(old, new *Node) (changes []Change) {
 	raw, was, is := reflect.TypeFor[rawNode](), reflect.ValueOf(*old), reflect.ValueOf(*new)
-	for i := range raw.NumField() {
-		f := raw.Field(i)
+	for f := range raw.Fields() {
 		key := f.Tag.Get("toml")
 		if key == "" {
 			continue

@@ -127,8 +127,7 @@ func (f *files) keysAndPublic(t text) ([][]byte, []ed25519.PublicKey) {
 
 // withoutPath removes "open PATH:" from an error, since the line above it already shows the path.
 func withoutPath(err error) error {
-	var perr *fs.PathError
-	if errors.As(err, &perr) {
+	if perr, ok := errors.AsType[*fs.PathError](err); ok {
 		return perr.Err
 	}
 	return err

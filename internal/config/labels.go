@@ -57,7 +57,7 @@ const labelPrefix = "tandem."
 // [app.check] with the prefix "check.", and name, tags and network. "tandem.check" alone means the same as --check.
 // Lists are separated by commas. Labels are in lower case. The error is of type [Errors].
 func ParseLabels(labels map[string]string) (*Labelled, error) {
-	c := &agentChecker{files: files{read: readKeyFile}}
+	c := &agentChecker{read: readKeyFile}
 	root := newTable(position{file: "labels"})
 	known := kindsBelow(reflect.TypeFor[rawLabels](), labelPrefix)
 	for _, label := range slices.Sorted(maps.Keys(labels)) {

@@ -159,7 +159,7 @@ func (k *oneTable) Set(uint16, []dsr.Backend) error            { return nil }
 // An operator may hand over right after draining a backend.
 func TestTheYoungestConnectionsAreSentAsSoonAsTheBackendsChange(t *testing.T) {
 	var sent []dsr.Flow
-	kernel := &oneTable{flowTable: flowTable{flows: map[netip.AddrPort]dsr.Flow{}}}
+	kernel := &oneTable{flows: map[netip.AddrPort]dsr.Flow{}}
 	a := NewApplier(ApplierConfig{Kernel: kernel, SendFlows: func(flows []dsr.Flow) { sent = append(sent, flows...) }})
 	now := time.Now()
 	apply := func(seq uint64, backends ...dsr.Backend) {

@@ -18,7 +18,7 @@ type forwarder struct {
 
 func newForwarder() *forwarder {
 	f := &forwarder{clock: time.Unix(0, 0)}
-	f.input = Input{Config: Config{Node: "lb1", DrainTime: 5 * time.Minute}, Election: election.Status{State: election.Backup, Active: "lb2"}}
+	f.input = Input{Node: "lb1", DrainTime: 5 * time.Minute, Election: election.Status{State: election.Backup, Active: "lb2"}}
 	f.hear(1, election.Active)
 	f.after(time.Second)
 	return f

@@ -376,10 +376,10 @@ func tryKernel() error {
 		return &stageError{stagePidfd, err}
 	}
 	unix.Close(fd)
-	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br"}}); err != nil {
+	if err := netlink.LinkAdd(&netlink.Bridge{Name: "br"}); err != nil {
 		return &stageError{stageBridge, err}
 	}
-	if err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "a"}, PeerName: "b"}); err != nil {
+	if err := netlink.LinkAdd(&netlink.Veth{Name: "a", PeerName: "b"}); err != nil {
 		return &stageError{stageVeth, err}
 	}
 	return nil

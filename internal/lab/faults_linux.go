@@ -39,7 +39,7 @@ func (h *Host) setPorts(down bool) error {
 		var err error
 		if down {
 			err = h.lab.sw.withNetlink(func(nl *netlink.Handle) error {
-				return nl.LinkSetDown(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: n.port}})
+				return nl.LinkSetDown(&netlink.Veth{Name: n.port})
 			})
 		} else {
 			err = h.connect(n)
@@ -55,7 +55,7 @@ func (h *Host) setPorts(down bool) error {
 // What is sent before that is lost, and a lost ARP request costs a whole second.
 func (h *Host) connect(n nic) error {
 	err := h.lab.sw.withNetlink(func(nl *netlink.Handle) error {
-		return nl.LinkSetUp(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: n.port}})
+		return nl.LinkSetUp(&netlink.Veth{Name: n.port})
 	})
 	if err != nil {
 		return err

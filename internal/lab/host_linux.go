@@ -121,7 +121,7 @@ func (h *Host) plug(n nic) error {
 // unplug removes a port, and with it the host's end of the cable.
 func (l *Lab) unplug(port int) error {
 	return l.sw.withNetlink(func(nl *netlink.Handle) error {
-		return nl.LinkDel(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Index: port}})
+		return nl.LinkDel(&netlink.Veth{Index: port})
 	})
 }
 
@@ -511,7 +511,7 @@ func (h *Host) RemoveInterfaces(pairs int) error {
 	return h.Do(func() error {
 		const group = 7
 		for i := range pairs {
-			pair := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: fmt.Sprint("many", i), Group: group}, PeerName: fmt.Sprint("peer", i)}
+			pair := &netlink.Veth{Name: fmt.Sprint("many", i), Group: group, PeerName: fmt.Sprint("peer", i)}
 			if err := netlink.LinkAdd(pair); err != nil {
 				return fmt.Errorf("lab: add interface %d: %w", i, err)
 			}

@@ -12,7 +12,7 @@ import (
 func (h *Host) Unplug(segment string) error {
 	return h.withPort(segment, func(n nic) error {
 		return h.lab.sw.withNetlink(func(nl *netlink.Handle) error {
-			return nl.LinkSetDown(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: n.port}})
+			return nl.LinkSetDown(&netlink.Veth{Name: n.port})
 		})
 	})
 }

@@ -43,8 +43,8 @@ func dnsQuery(domain, record string) ([]byte, error) {
 	}
 	name, tooLong := dnsmessage.NewName(strings.TrimSuffix(domain, ".") + ".")
 	m := dnsmessage.Message{
-		Header:    dnsmessage.Header{RecursionDesired: true},
-		Questions: []dnsmessage.Question{{Name: name, Type: kind, Class: dnsmessage.ClassINET}},
+		RecursionDesired: true,
+		Questions:        []dnsmessage.Question{{Name: name, Type: kind, Class: dnsmessage.ClassINET}},
 	}
 	query, err := m.Pack()
 	if tooLong != nil || err != nil || !visible(domain) {

@@ -8,9 +8,9 @@ import (
 
 func TestMatchingFiltersAllocatesNothing(t *testing.T) {
 	filters, err := route.CompileFilters([]route.Filter{
-		{Rule: route.Rule{Name: "a", Prefixes: []string{"/a"}, NotHosts: []string{"public"}, Auth: "staff"}},
-		{Rule: route.Rule{Name: "b", NotMethods: []string{"GET"}}},
-		{Rule: route.Rule{Name: "c", Paths: []string{"/a/b"}}, NoCompression: true},
+		{Name: "a", Prefixes: []string{"/a"}, NotHosts: []string{"public"}, Auth: "staff"},
+		{Name: "b", NotMethods: []string{"GET"}},
+		{Name: "c", Paths: []string{"/a/b"}, NoCompression: true},
 	})
 	if err != nil {
 		t.Fatal(err)

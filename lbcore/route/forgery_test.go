@@ -14,8 +14,8 @@ func signInWith(headers ...string) route.Filter {
 
 func denialFor(header string) route.Filter {
 	return route.Filter{
-		Rule: route.Rule{Headers: [][2]string{{header, ""}}},
-		Deny: []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")},
+		Headers: [][2]string{{header, ""}},
+		Deny:    []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")},
 	}
 }
 

@@ -310,7 +310,7 @@ func TestAFrontendWithoutAPoolRefusesOtherSpellingsOfWhatNoRuleTakes(t *testing.
 
 func TestWhichRulesAreExemptFromAFilter(t *testing.T) {
 	password := func(prefix, users string) Filter {
-		return Filter{Rule: Rule{Name: users, Prefixes: []string{prefix}, Auth: users}}
+		return Filter{Name: users, Prefixes: []string{prefix}, Auth: users}
 	}
 	admin := password("/admin", "staff")
 	api := Rule{Prefixes: []string{"/api"}, ReplacePrefix: "/", Pool: "api"}
@@ -331,12 +331,12 @@ func TestWhichRulesAreExemptFromAFilter(t *testing.T) {
 		"its own password":             {"web", withPassword, []Filter{admin}, true},
 		"its own password by a filter": {"web", partner, []Filter{admin, password("/partner", "partner")}, true},
 		"the whole site's password":    {"web", partner, []Filter{admin, password("/", "guests")}, false},
-		"an allow list":                {"web", withPassword, []Filter{{Rule: Rule{Name: "a", Prefixes: []string{"/admin"}}, Allow: office}}, false},
+		"an allow list":                {"web", withPassword, []Filter{{Name: "a", Prefixes: []string{"/admin"}, Allow: office}}, false},
 		"a refusal with an exception": {
-			"web", partner, []Filter{{Rule: Rule{Name: "a", Prefixes: []string{"/admin"}, NotPrefixes: []string{"/admin/partner/logo"}}, Deny: everybody}}, false,
+			"web", partner, []Filter{{Name: "a", Prefixes: []string{"/admin"}, NotPrefixes: []string{"/admin/partner/logo"}, Deny: everybody}}, false,
 		},
 		"a front controller": {
-			"web", Rule{Regex: `^/(.*)$`, Rewrite: "/index.php/$1"}, []Filter{{Rule: Rule{Name: "a", Regex: `\.php(/|$)`}, Deny: everybody}}, true,
+			"web", Rule{Regex: `^/(.*)$`, Rewrite: "/index.php/$1"}, []Filter{{Name: "a", Regex: `\.php(/|$)`, Deny: everybody}}, true,
 		},
 	} {
 		table, err := CompileFor([]Rule{tc.rule}, tc.pool)

@@ -226,7 +226,7 @@ func mergeSlashes(path []byte) []byte {
 
 // hasDotSegment reports whether a segment of the path is "." or "..".
 func hasDotSegment(path []byte) bool {
-	for i := 0; i < len(path); i++ {
+	for i := range path {
 		if path[i] != '.' || i > 0 && path[i-1] != '/' {
 			continue
 		}

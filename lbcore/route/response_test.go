@@ -38,7 +38,7 @@ func TestNonsenseAboutResponsesIsRefused(t *testing.T) {
 }
 
 func TestEffectsNameTheConditionsOnTheResponse(t *testing.T) {
-	f := route.Filter{Rule: route.Rule{RemoveResponse: []string{"A"}}, ResponseStatus: []string{"2xx", "304"}, NotResponseHeaders: [][2]string{{"B", "secret"}}}
+	f := route.Filter{RemoveResponse: []string{"A"}, ResponseStatus: []string{"2xx", "304"}, NotResponseHeaders: [][2]string{{"B", "secret"}}}
 	const want = "[removes response header A if the response has status 2xx or 304 and lacks header B with a certain value]"
 	if got := fmt.Sprint(f.Effects()); got != want || len(f.Problems()) > 0 {
 		t.Errorf("%s, with problems %v", got, f.Problems())

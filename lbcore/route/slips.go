@@ -134,7 +134,7 @@ func PathSlip(p string) (msg, remedy string, literal rune) {
 		}
 		return fmt.Sprintf("%q is one path, not a list", p), "write " + asList(paths), at(i)
 	}
-	if i := strings.IndexByte(p, '*'); i >= 0 {
+	if strings.Contains(p, "*") {
 		remedy = "write a pattern as path_regex"
 		if stem := strings.TrimRight(p, "/.*"); !strings.Contains(stem, "*") {
 			remedy = fmt.Sprintf("the prefix %q fits all paths below it", meantPath(stem))

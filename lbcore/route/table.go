@@ -202,7 +202,7 @@ func (t *Table) Match(r *Request, s *Scratch) (i int, ok bool) {
 
 // hasDotSegment reports whether a server may find a dot segment in the literal path.
 func (s *Scratch) hasDotSegment(path []byte, odd ambiguity) bool {
-	for how := ambiguity(0); how < ambiguities; how++ {
+	for how := range ambiguities {
 		if how&^odd != 0 {
 			continue
 		}
@@ -216,7 +216,7 @@ func (s *Scratch) hasDotSegment(path []byte, odd ambiguity) bool {
 
 // unambiguous reports whether every reading of the literal path matches rule i, or one that may stand for it.
 func (t *Table) unambiguous(i int, r *Request, s *Scratch, odd ambiguity) bool {
-	for how := ambiguity(0); how < ambiguities; how++ {
+	for how := range ambiguities {
 		if how == 0 || how&^odd != 0 {
 			continue
 		}

@@ -89,7 +89,7 @@ func TestATrackThatSucceedsNowhereHasItsOwnTrouble(t *testing.T) {
 func TestOverloadedAppsAreNotBlamedOnABalancer(t *testing.T) {
 	c := pair()
 	pool := &c.Nodes[0].Status.Pools[0]
-	pool.Recent = &status.Recent{Outcomes: status.Outcomes{NoBackend: 50}}
+	pool.Recent = &status.Recent{NoBackend: 50}
 	pool.Backends = slices.Clone(pool.Backends)
 	for i := range pool.Backends {
 		b := &pool.Backends[i]
@@ -116,7 +116,7 @@ func TestOnlyAReachedLimitIsBlamedForWaitingConnections(t *testing.T) {
 		{10, 0, now, "lb1 is short of processor time"},
 		{10, 0, time.Time{}, "not accepted in time"},
 	} {
-		waiting := &status.Recent{Outcomes: status.Outcomes{NotAccepted: 50}}
+		waiting := &status.Recent{NotAccepted: 50}
 		frontends := []status.Frontend{{Name: ":80", Current: c.own, MaxConn: 100, Recent: waiting}, {Name: ":81", Current: c.others}}
 		got := Unserved(Alone(&status.Status{Node: "lb1", At: now, ShortOfCPU: c.shortOfCPU, MaxConn: 1000, Frontends: frontends}))
 		says(t, fmt.Sprint(got), c.want)

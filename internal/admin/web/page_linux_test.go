@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -82,9 +83,7 @@ func badNight() []byte {
 			},
 			"members": []object{{"name": "lb1", "role": "balancer", "state": "failed", "addr": "192.168.42.11:7946", "since": ago(time.Minute)}},
 		}
-		for k, v := range more {
-			status[k] = v
-		}
+		maps.Copy(status, more)
 		return object{"node": name, "member": member, "age": age, "status": status, "reboot": reboots[name]}
 	}
 	lb1 := node("lb1", "failed", "active", 50*time.Second, nil)

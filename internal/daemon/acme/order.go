@@ -167,8 +167,7 @@ func (o *orderer) order(ctx context.Context, name string) error {
 		return err // after the end of ctx, another balancer may continue the order
 	}
 	asked := o.retryAfter.take()
-	var limit *limitError
-	if errors.As(err, &limit) {
+	if limit, ok := errors.AsType[*limitError](err); ok {
 		asked = limit.until
 	}
 	if problemOf(err) != nil {
@@ -207,8 +206,7 @@ func (o *orderer) stageOf(err error) status.OrderStage {
 
 // problemOf returns the problem that an authority has reported; nil if err is another error.
 func problemOf(err error) *acme.Problem {
-	var value acme.Problem
-	if errors.As(err, &value) {
+	if value, ok := errors.AsType[acme.Problem](err); ok {
 		return &value
 	}
 	var p *acme.Problem

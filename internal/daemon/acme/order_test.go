@@ -29,7 +29,7 @@ func TestWhatAnAuthoritySaysIsShort(t *testing.T) {
 		err  error
 		want string
 	}{
-		{acme.Problem{Type: "urn:ietf:params:acme:error:dns", Detail: "no such\x1b[31m name", Subproblems: []acme.Subproblem{{Problem: acme.Problem{Detail: "nor that"}}}}, "dns: no such [31m name; nor that"},
+		{acme.Problem{Type: "urn:ietf:params:acme:error:dns", Detail: "no such\x1b[31m name", Subproblems: []acme.Subproblem{{Detail: "nor that"}}}, "dns: no such [31m name; nor that"},
 		{errors.New(strings.Repeat("ä", 1000)), strings.Repeat("ä", 250)},
 	} {
 		if got := shorten(c.err); got != c.want {

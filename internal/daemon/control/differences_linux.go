@@ -26,7 +26,7 @@ func (p *Process) handleInventory(_ membership.Member, body []byte) ([]byte, err
 // compareWith compares this balancer with one that has just sent its status, unless that is done already.
 func (p *Process) compareWith(ctx context.Context, s *status.Status) {
 	own := p.config.Load()
-	c := comparison{own: own.Inventory.Digest, other: s.Config.Digest, hash: s.Config.Hash, Differences: status.Differences{Node: s.Node}}
+	c := comparison{own: own.Inventory.Digest, other: s.Config.Digest, hash: s.Config.Hash, Node: s.Node}
 	if was := p.comparisons.get(s.Node); was.own == c.own && was.other == c.other && was.hash == c.hash && !was.failed {
 		return
 	}

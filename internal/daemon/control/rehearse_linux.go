@@ -82,8 +82,8 @@ func (p *Process) restartApp(ctx context.Context, name string) (r api.AppRestart
 	if err != nil {
 		return r, err
 	}
-	if strings.HasPrefix(b.ID, staticPrefix) {
-		return r, &api.Error{Message: fmt.Sprintf("no agent runs %s, so it cannot be stopped gracefully", strings.TrimPrefix(b.ID, staticPrefix))}
+	if addr, ok := strings.CutPrefix(b.ID, staticPrefix); ok {
+		return r, &api.Error{Message: fmt.Sprintf("no agent runs %s, so it cannot be stopped gracefully", addr)}
 	}
 	_, err = p.audited(ctx, "restart "+name, "", func() (api.Done, error) {
 		if r, err = requestRestart(ctx, p.cluster, identity{p.initial.Node, p.config.Load().ProofKey}, membership.AppMember(b.ID), b.Addr); err != nil {

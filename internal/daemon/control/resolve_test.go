@@ -29,7 +29,7 @@ func TestBackendsThatAreCalledByNameAreFollowed(t *testing.T) {
 			if answer.Load() == "" || name != "app.test" {
 				return a, errors.New("timeout")
 			}
-			for _, s := range strings.Fields(answer.Load().(string)) {
+			for s := range strings.FieldsSeq(answer.Load().(string)) {
 				a.Targets = append(a.Targets, discovery.Target{Addr: netip.MustParseAddr(s)})
 			}
 			a.TTL = 5 * time.Second

@@ -164,7 +164,7 @@ func (p *Process) gather(ctx context.Context, q api.TimelineQuery) ([]status.Nod
 	}
 	asking.Wait()
 	if q.Node == "" || q.Node == own {
-		mine := peerTimeline{Part: timeline.Part{Entries: p.timeline.Query(requestFor(q, own).filter())}}
+		mine := peerTimeline{Entries: p.timeline.Query(requestFor(q, own).filter())}
 		all, about = append(all, mine), append(about, mine.origin(own))
 	}
 	slices.SortFunc(about, func(a, b status.NodeTimeline) int { return strings.Compare(a.Node, b.Node) })

@@ -25,7 +25,7 @@ func (b *balancer) knowsIdle(peer *balancer) {
 	c, err := handover.NewCollector(handover.CollectorConfig{VIPs: []netip.Addr{viptest.VIP4}})
 	b.must(err)
 	defer c.Close()
-	c.SetIdle(handover.Idle{Flow: handover.Flow{Client: netip.MustParseAddrPort("192.0.2.1:1000"), Server: netip.AddrPortFrom(viptest.VIP4, 80)}})
+	c.SetIdle(handover.Idle{Client: netip.MustParseAddrPort("192.0.2.1:1000"), Server: netip.AddrPortFrom(viptest.VIP4, 80)})
 	from := peers.ID{Node: peer.hostname, Boot: peer.loop.transitions.boot}
 	b.must(b.clients.handleList(from, peers.Message{Clients: c.Added()[0]}))
 	b.must(b.clients.handleList(from, peers.Message{Idle: c.IdleReports()[0]}))

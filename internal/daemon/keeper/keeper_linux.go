@@ -118,10 +118,8 @@ func (k *Keeper) build(version string, loops int, level *slog.LevelVar) (err err
 func (k *Keeper) buildLoop(host *platform, hasOrphans bool) error {
 	cfg := k.cfg
 	l := &loop{
-		node: node{
-			name: cfg.Node.Name, interval: cfg.Cluster.AdvertInterval, since: time.Now(),
-			host: host, log: k.log, commands: make(commands),
-		},
+		name: cfg.Node.Name, interval: cfg.Cluster.AdvertInterval, since: time.Now(),
+		host: host, log: k.log, commands: make(commands),
 		events:  make(chan event, eventQueue),
 		links:   newBackendLinks(),
 		serving: newServingState(cfg.Cluster.AdvertInterval, k.log),
@@ -407,8 +405,8 @@ func (k *Keeper) runLoop(ctx context.Context, force <-chan struct{}, startJobs f
 // Close releases what New has acquired, and the VIPs if they are held. It may be called twice.
 func (k *Keeper) Close() error {
 	var errs []error
-	for i := len(k.closers) - 1; i >= 0; i-- {
-		if err := k.closers[i](); err != nil && !errors.Is(err, net.ErrClosed) && !errors.Is(err, os.ErrClosed) {
+	for _, closeOne := range slices.Backward(k.closers) {
+		if err := closeOne(); err != nil && !errors.Is(err, net.ErrClosed) && !errors.Is(err, os.ErrClosed) {
 			errs = append(errs, err)
 		}
 	}

@@ -52,7 +52,7 @@ func (g *group) planNAT() *nat.Plan {
 	if len(g.layer4.nat) == 0 {
 		return nil
 	}
-	p := &nat.Plan{Config: nat.Config{Services: g.layer4.nat, OwnUDP: g.layer4.ownUDP}, Backends: make(map[string][]nat.Backend)}
+	p := &nat.Plan{Services: g.layer4.nat, OwnUDP: g.layer4.ownUDP, Backends: make(map[string][]nat.Backend)}
 	add := func(ifi vip.Interface, vips []netip.Addr) {
 		p.Interfaces = append(p.Interfaces, nat.Interface{Name: ifi.Name, Index: ifi.Index})
 		for _, v := range vips {

@@ -42,7 +42,7 @@ func FuzzPeerPools(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		l := &loop{node: node{log: slog.New(slog.DiscardHandler)}}
+		l := &loop{log: slog.New(slog.DiscardHandler)}
 		l.poolViews.setOwn(map[string]ipc.PoolView{"db": {Present: "a"}})
 		l.handlePoolViews(peers.ID{Node: "lb2"}, b)
 		got := l.poolViews.merged(time.Now(), []election.Peer{{Node: "lb2", Fitness: 255, State: election.Active}}, true, true)

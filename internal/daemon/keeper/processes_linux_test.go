@@ -45,7 +45,7 @@ func supervised(t *testing.T, cfg *config.Config, start ipc.ProxyStart) (*superv
 func newFixture(t *testing.T) (*fixture, chan ipc.Message) {
 	t.Helper()
 	c := &fixture{t: t, now: time.Unix(1000, 0)}
-	c.l = &loop{links: newBackendLinks(), node: node{log: slog.New(slog.DiscardHandler)}, certifier: new(certifier)}
+	c.l = &loop{links: newBackendLinks(), log: slog.New(slog.DiscardHandler), certifier: new(certifier)}
 	c.l.supervisor, c.started = supervised(t, new(config.Config), ipc.ProxyStart{Loops: 1, Pools: []settings.Pool{{Name: "web"}}})
 	c.l.connect()
 	proxy := c.start(supervise.ProxyName)

@@ -39,7 +39,7 @@ func TestOnlyAPortThatHasOpenedIsLoggedAsMended(t *testing.T) {
 func TestAMoveAsksAllGroupsForProbesAtOnceAndTrustsNoOlderReport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		events, asked, open := make(chan event), make(chan reach.Peer, 2), reportOfLB2(status.Reach{Open: 1})
-		l := &loop{node: node{name: "lb2", emit: func(ev event) { events <- ev }}}
+		l := &loop{name: "lb2", emit: func(ev event) { events <- ev }}
 		l.goBackground = func(f func(context.Context)) { go f(t.Context()) }
 		for range 2 {
 			g := someGroup()

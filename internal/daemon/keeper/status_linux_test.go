@@ -13,7 +13,7 @@ import (
 )
 
 func TestStatusSaysWhoAnswersAndWhyNotTheKeeper(t *testing.T) {
-	keeper := vip.FamilyStatus{Mode: vip.ModeKeeper, Muting: vip.Muting{InForce: true}}
+	keeper := vip.FamilyStatus{Mode: vip.ModeKeeper, InForce: true}
 	for _, tc := range []struct {
 		name       string
 		four, six  vip.FamilyStatus
@@ -21,7 +21,7 @@ func TestStatusSaysWhoAnswersAndWhyNotTheKeeper(t *testing.T) {
 	}{
 		{"keeper", keeper, vip.FamilyStatus{}, "keeper none", ""},
 		{"the table is gone for a moment", keeper, vip.FamilyStatus{Mode: vip.ModeKeeper}, "keeper keeper", "unmuted"},
-		{"no nftables", vip.FamilyStatus{Mode: vip.ModeLease, Muting: vip.Muting{Err: errors.New("no arp family")}}, vip.FamilyStatus{}, "lease-only none", "no arp family"},
+		{"no nftables", vip.FamilyStatus{Mode: vip.ModeLease, Err: errors.New("no arp family")}, vip.FamilyStatus{}, "lease-only none", "no arp family"},
 		{"a hook", vip.FamilyStatus{Mode: vip.ModeHook}, vip.FamilyStatus{}, "hook none", ""},
 	} {
 		got := answers(vip.Status{IPv4: tc.four, IPv6: tc.six})

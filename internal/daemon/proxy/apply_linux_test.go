@@ -13,9 +13,9 @@ import (
 
 func TestWhatAFrontendIsToldReachesTheCore(t *testing.T) {
 	in := settings.Frontend{
-		Name: "http", Pool: "web", Limits: settings.Limits{Head: 5000, Body: 6000, MinRate: 7},
-		FrontendTimeouts: settings.FrontendTimeouts{Header: time.Second, Idle: 2 * time.Second, Tunnel: 3 * time.Second, Client: 4 * time.Second, HalfClose: 5 * time.Second},
-		Forwarded:        "both", Trusted: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, Via: "tandem",
+		Name: "http", Pool: "web", Head: 5000, Body: 6000, MinRate: 7,
+		Header: time.Second, Idle: 2 * time.Second, Tunnel: 3 * time.Second, Client: 4 * time.Second, HalfClose: 5 * time.Second,
+		Forwarded: "both", Trusted: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, Via: "tandem",
 	}
 	got := frontendOf(t, in)
 	wantLimits := lbcore.Limits{Head: 5000, Body: 6000, MinRate: 7}

@@ -328,8 +328,7 @@ func TestOrdersThatDoNotFitAreRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
+	ctx := t.Context()
 	go keeper.Run(ctx, func(ipc.Message, []*os.File) {})
 	if err := keeper.Send(&ipc.ProxyStart{Loops: 2, Frontends: []settings.Frontend{{Name: "http"}}}); err != nil {
 		t.Fatal(err)

@@ -40,7 +40,7 @@ func (c *chain) append(name string, m *middleware, f *settings.Routes, signInPoo
 		c.userHeaders = append(c.userHeaders, m.userHeader)
 	}
 	if m.allow != nil || m.signIn != nil {
-		filter := route.Filter{Rule: route.Rule{Name: name + provider}, Attached: true, Allow: m.allow}
+		filter := route.Filter{Name: name + provider, Attached: true, Allow: m.allow}
 		if m.signIn != nil {
 			filter.ForwardAuth = &route.ForwardAuth{Pool: signInPool, Host: m.signIn.authority, Path: m.signIn.path, Headers: m.signIn.headers, Timeout: signInTimeout}
 		}

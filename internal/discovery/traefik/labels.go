@@ -112,7 +112,7 @@ func Parse(doc Document) *Definition {
 		d.services[name] = d.service(name, o)
 	}
 	if name := Normalize(doc.Name); len(d.services) == 0 && isName(name) {
-		d.services[name] = &service{Service: Service{Name: name, Default: true}}
+		d.services[name] = &service{Name: name, Default: true}
 	}
 	for name, o := range sorted(groups["middlewares"]) {
 		d.middlewares[name] = d.middleware(name, o)
@@ -271,7 +271,7 @@ func (d *Definition) Pool(s Service) string {
 
 func (d *Definition) service(name string, o *options) *service {
 	const lb = "loadbalancer."
-	s := &service{Service: Service{Name: name, Port: o.take(lb + "server.port"), Check: map[string]string{}}}
+	s := &service{Name: name, Port: o.take(lb + "server.port"), Check: map[string]string{}}
 	switch scheme := strings.ToLower(o.take(lb + "server.scheme")); scheme {
 	case "", "http", "https", "h2c":
 		s.TLS, s.H2C = scheme == "https", scheme == "h2c"

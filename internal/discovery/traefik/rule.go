@@ -116,10 +116,10 @@ func (p *ruleParser) combine(and bool, a, b []match) (all []match) {
 // union joins alternatives. Two that only name hosts become one.
 func union(a, b []match) []match {
 	onlyHosts := func(all []match) bool {
-		return len(all) == 1 && len(all[0].Hosts) > 0 && same(all[0], match{Rule: route.Rule{Hosts: all[0].Hosts}})
+		return len(all) == 1 && len(all[0].Hosts) > 0 && same(all[0], match{Hosts: all[0].Hosts})
 	}
 	if onlyHosts(a) && onlyHosts(b) && len(a[0].Hosts)+len(b[0].Hosts) <= route.MaxItems {
-		return []match{{Rule: route.Rule{Hosts: slices.Concat(a[0].Hosts, b[0].Hosts)}}}
+		return []match{{Hosts: slices.Concat(a[0].Hosts, b[0].Hosts)}}
 	}
 	return slices.Concat(a, b)
 }

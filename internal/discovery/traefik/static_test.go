@@ -149,7 +149,7 @@ func TestASignInServiceGetsTheHostOfItsAddress(t *testing.T) {
 }
 
 func TestAFilterWithAnyOtherConditionStandsForNoMiddleware(t *testing.T) {
-	for _, f := range []route.Filter{{Pools: []string{"p"}}, {Users: []string{"ann"}}, {ResponseStatus: []string{"200"}}, {Rule: route.Rule{Subjects: []string{"CN=a"}}}} {
+	for _, f := range []route.Filter{{Pools: []string{"p"}}, {Users: []string{"ann"}}, {ResponseStatus: []string{"200"}}, {Subjects: []string{"CN=a"}}} {
 		with := frontends()
 		f.Name = "office"
 		with[1].Filters = []route.Filter{f}

@@ -44,7 +44,7 @@ func frontends() []settings.Routes {
 	}
 	return []settings.Routes{
 		{Frontend: "http", Labels: labels("web"), Rules: []route.Rule{{Name: "own", Hosts: []string{"own.x"}, Pool: "own"}}},
-		{Frontend: "https", TLS: true, Labels: labels("websecure"), Filters: []route.Filter{{Rule: route.Rule{Name: "office", Hosts: []string{"a.x"}}}}},
+		{Frontend: "https", TLS: true, Labels: labels("websecure"), Filters: []route.Filter{{Name: "office", Hosts: []string{"a.x"}}}},
 	}
 }
 

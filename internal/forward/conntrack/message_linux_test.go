@@ -8,7 +8,7 @@ import (
 func FuzzParseEntry(f *testing.F) {
 	for _, addr := range []string{"192.0.2.1:80", "[fd42::1]:80"} {
 		at := netip.MustParseAddrPort(addr)
-		e := Entry{Flow: Flow{Client: at, Service: at}, Backend: at, Source: at, State: Established}
+		e := Entry{Client: at, Service: at, Backend: at, Source: at, State: Established}
 		var r request
 		r.begin(msgNew, 0, e.Client.Addr())
 		r.tuple(attrOriginal, e.UDP, e.Client, e.Service)

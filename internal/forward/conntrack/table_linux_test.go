@@ -41,7 +41,7 @@ func onHost(t *testing.T) (h *lab.Host, own, other *conntrack.Table, events *con
 
 func entry(udp bool, client, service, backend, source string) conntrack.Entry {
 	at := netip.MustParseAddrPort
-	e := conntrack.Entry{Flow: conntrack.Flow{UDP: udp, Client: at(client), Service: at(service)}, Backend: at(backend), Source: at(source), Assured: true, Timeout: time.Hour}
+	e := conntrack.Entry{UDP: udp, Client: at(client), Service: at(service), Backend: at(backend), Source: at(source), Assured: true, Timeout: time.Hour}
 	if !udp {
 		e.State, e.Liberal = conntrack.Established, true
 	}

@@ -197,7 +197,7 @@ func connection(client, backend, sourcePort int) conntrack.Entry {
 	s := services[client%2]
 	at := func(port int) netip.AddrPort { return netip.AddrPortFrom(s.Addr.Addr().Next(), uint16(port)) }
 	e := conntrack.Entry{
-		Flow:    conntrack.Flow{UDP: client%3 == 2, Client: at(10000 + client), Service: s.Addr},
+		UDP: client%3 == 2, Client: at(10000 + client), Service: s.Addr,
 		Backend: at(1 + backend), Source: netip.AddrPortFrom(s.Addr.Addr(), uint16(10000+sourcePort)), Timeout: s.UDP,
 	}
 	if !e.UDP {

@@ -36,7 +36,7 @@ func (bed *testbed) report(c *clientConn) handover.Idle {
 		set(unix.TCP_REPAIR, unix.TCP_REPAIR_OFF_NO_WP)
 	}))
 	check(bed.t, err)
-	return handover.Idle{Flow: handover.Flow{Client: addrPort(c.LocalAddr()), Server: addrPort(c.RemoteAddr())}, Next: uint32(next)}
+	return handover.Idle{Client: addrPort(c.LocalAddr()), Server: addrPort(c.RemoteAddr()), Next: uint32(next)}
 }
 
 // takeOver sends the client to b, which resets the connections that are idle.
@@ -133,7 +133,7 @@ func TestOnlyAReleasedConnectionReachesThePeerAgain(t *testing.T) {
 		t.Run(server.String(), func(t *testing.T) {
 			bed := newTestbed(t)
 			client := func(port uint16) handover.Idle {
-				return handover.Idle{Flow: handover.Flow{Client: netip.AddrPortFrom(bed.client.own[i], port), Server: server}, Next: 1}
+				return handover.Idle{Client: netip.AddrPortFrom(bed.client.own[i], port), Server: server, Next: 1}
 			}
 			kept, released, mute := client(1000), client(1001), client(1002)
 			bed.forward(bed.b, bed.a)

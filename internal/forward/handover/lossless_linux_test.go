@@ -224,7 +224,7 @@ func TestTheNodesHardwareAddressesAreFound(t *testing.T) {
 		if macs, err := handover.MACs("no-such"); err == nil {
 			t.Errorf("of no interface: %v", macs)
 		}
-		bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br0", HardwareAddr: net.HardwareAddr{2, 0, 0, 0, 0, 7}}}
+		bridge := &netlink.Bridge{Name: "br0", HardwareAddr: net.HardwareAddr{2, 0, 0, 0, 0, 7}}
 		if err := netlink.LinkAdd(bridge); err != nil {
 			return err
 		}

@@ -2,7 +2,6 @@ package handover
 
 import (
 	"errors"
-	"net"
 	"slices"
 	"testing"
 
@@ -12,10 +11,10 @@ import (
 
 func TestAVLANOnABondSendsFromTheAddressesOfItsPorts(t *testing.T) {
 	links := []*hostnet.Link{
-		{Interface: net.Interface{Index: 5, Name: "bond0.7"}, Kind: "vlan", Parent: 4},
-		{Interface: net.Interface{Index: 4, Name: "bond0"}, Kind: kindBond},
-		{Interface: net.Interface{Index: 2, Name: "eth0", HardwareAddr: []byte{2, 0, 0, 0, 0, 1}}, Master: 4},
-		{Interface: net.Interface{Index: 3, Name: "eth1", HardwareAddr: []byte{2, 0, 0, 0, 0, 2}}, Master: 4},
+		{Index: 5, Name: "bond0.7", Kind: "vlan", Parent: 4},
+		{Index: 4, Name: "bond0", Kind: kindBond},
+		{Index: 2, Name: "eth0", HardwareAddr: []byte{2, 0, 0, 0, 0, 1}, Master: 4},
+		{Index: 3, Name: "eth1", HardwareAddr: []byte{2, 0, 0, 0, 0, 2}, Master: 4},
 	}
 	if macs := macsOf(links, 5); len(macs) != 2 || macs[0].String() != "02:00:00:00:00:01" || macs[1].String() != "02:00:00:00:00:02" {
 		t.Errorf("the VLAN's frames leave with %v, want the ports' addresses", macs)
@@ -25,11 +24,11 @@ func TestAVLANOnABondSendsFromTheAddressesOfItsPorts(t *testing.T) {
 // A VLAN is on a bridge, whose port is a bond of two cards. The flag of LRO is set on all virtual interfaces.
 func TestLROCountsOnlyAtNetworkCardsAndIsTurnedOff(t *testing.T) {
 	links := []*hostnet.Link{
-		{Interface: net.Interface{Index: 5, Name: "br0.7"}, Kind: "vlan", Parent: 4},
-		{Interface: net.Interface{Index: 4, Name: "br0"}, Kind: "bridge"},
-		{Interface: net.Interface{Index: 3, Name: "bond0"}, Kind: kindBond, Master: 4},
-		{Interface: net.Interface{Index: 1, Name: "eth0"}, Kind: "device", Master: 3},
-		{Interface: net.Interface{Index: 2, Name: "eth1"}, Kind: "device", Master: 3},
+		{Index: 5, Name: "br0.7", Kind: "vlan", Parent: 4},
+		{Index: 4, Name: "br0", Kind: "bridge"},
+		{Index: 3, Name: "bond0", Kind: kindBond, Master: 4},
+		{Index: 1, Name: "eth0", Kind: "device", Master: 3},
+		{Index: 2, Name: "eth1", Kind: "device", Master: 3},
 	}
 	const otherFlag = 1 << 8
 	flags := map[string]uint32{"bond0": flagLRO, "br0": flagLRO, "br0.7": flagLRO}

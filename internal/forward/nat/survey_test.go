@@ -16,7 +16,7 @@ var (
 
 func planWith(s Service, backends ...Backend) *Plan {
 	s.Name, s.VIPs, s.Port = "db", []netip.Addr{vip}, 7
-	return &Plan{Config: Config{Services: []Service{s}}, Backends: map[string][]Backend{"db": backends}}
+	return &Plan{Services: []Service{s}, Backends: map[string][]Backend{"db": backends}}
 }
 
 // surveyOf surveys n connections in one state; conntrack.None stands for UDP.
@@ -24,7 +24,7 @@ func surveyOf(p *Plan, state conntrack.State, n int) *survey {
 	s := newSurvey(p)
 	for i := range n {
 		s.add(conntrack.Entry{
-			Flow:    conntrack.Flow{UDP: state == conntrack.None, Service: netip.AddrPortFrom(vip, 7)},
+			UDP: state == conntrack.None, Service: netip.AddrPortFrom(vip, 7),
 			Backend: backend, Source: netip.AddrPortFrom(vip, uint16(i)), State: state,
 		})
 	}
@@ -107,13 +107,13 @@ func TestABlockageLastsUntilAConnectionLeaves(t *testing.T) {
 
 func TestAClientInItsBackendsSubnetIsNamed(t *testing.T) {
 	service, backend := netip.MustParseAddrPort("10.1.0.1:7"), netip.MustParseAddrPort("10.1.0.21:7000")
-	plan := &Plan{Config: Config{
+	plan := &Plan{
 		Networks: []Network{{VIP: service.Addr(), Subnet: netip.MustParsePrefix("10.1.0.0/24")}},
 		Services: []Service{{Name: "db", VIPs: []netip.Addr{service.Addr()}, Port: service.Port(), KeepClient: true}},
-	}}
+	}
 	for client, want := range map[string]int{"10.1.0.9:4000": 1, "10.2.0.9:4000": 0} {
 		from, s := netip.MustParseAddrPort(client), newSurvey(plan)
-		s.add(conntrack.Entry{Flow: conntrack.Flow{Client: from, Service: service}, Backend: backend, Source: from, State: conntrack.SynSent})
+		s.add(conntrack.Entry{Client: from, Service: service, Backend: backend, Source: from, State: conntrack.SynSent})
 		if _, warnings := s.backendUsage(nil); len(warnings) > 0 {
 			t.Errorf("%s: the answer may be on its way, but: %v", client, warnings)
 		}

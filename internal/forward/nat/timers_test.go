@@ -26,7 +26,7 @@ func TestASilentConnectionLivesAsLongAsItsServiceSays(t *testing.T) {
 	} {
 		for _, pause := range []time.Duration{1003 * time.Millisecond, 7 * time.Second} {
 			var timers Timers
-			now, e := time.Unix(1e9, 0), conntrack.Entry{Flow: conntrack.Flow{UDP: tc.udp}, Assured: true}
+			now, e := time.Unix(1e9, 0), conntrack.Entry{UDP: tc.udp, Assured: true}
 			if !tc.udp {
 				e.State = conntrack.Established
 			}

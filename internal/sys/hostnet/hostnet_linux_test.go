@@ -71,9 +71,9 @@ func TestALinkIsWhatPackageNetSays(t *testing.T) {
 
 func TestOnlyTheMastersPortsAreListed(t *testing.T) {
 	inHost(t, func(eth0 *hostnet.Link) error {
-		bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br0"}}
+		bridge := &netlink.Bridge{Name: "br0"}
 		err := netlink.LinkAdd(bridge)
-		err = errors.Join(err, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "in", MasterIndex: bridge.Index}, PeerName: "out"}))
+		err = errors.Join(err, netlink.LinkAdd(&netlink.Veth{Name: "in", MasterIndex: bridge.Index, PeerName: "out"}))
 		ports, err2 := hostnet.Ports(bridge.Index)
 		none, err3 := hostnet.Ports(eth0.Index)
 		if len(ports) != 1 || ports[0].Name != "in" || ports[0].Master != bridge.Index || ports[0].Parent == 0 || len(none) > 0 {
@@ -134,7 +134,7 @@ func TestTheCostDoesNotGrowWithTheHost(t *testing.T) {
 		err = netlink.RouteAdd(&netlink.Route{Gw: gateway})
 		small := cost()
 
-		other := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "other", Flags: net.FlagUp}}
+		other := &netlink.Bridge{Name: "other", Flags: net.FlagUp}
 		err = errors.Join(err, netlink.LinkAdd(other))
 		for i := range *routes {
 			host := net.IPv4(11, byte(i>>16), byte(i>>8), byte(i))
@@ -144,7 +144,7 @@ func TestTheCostDoesNotGrowWithTheHost(t *testing.T) {
 				err = errors.Join(err, netlink.NeighAdd(entry))
 			}
 			if i < 50 {
-				err = errors.Join(err, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: fmt.Sprint("a", i)}, PeerName: fmt.Sprint("b", i)}))
+				err = errors.Join(err, netlink.LinkAdd(&netlink.Veth{Name: fmt.Sprint("a", i), PeerName: fmt.Sprint("b", i)}))
 			}
 		}
 		if large := cost(); large > small+32<<10 {

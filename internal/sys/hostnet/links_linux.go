@@ -66,8 +66,8 @@ func linkOf(from netlink.Link, err error) (*Link, error) {
 	}
 	a := from.Attrs()
 	l := &Link{
-		Interface: net.Interface{Index: a.Index, MTU: a.MTU, Name: a.Name, HardwareAddr: a.HardwareAddr, Flags: a.Flags},
-		Kind:      from.Type(), Master: a.MasterIndex,
+		Index: a.Index, MTU: a.MTU, Name: a.Name, HardwareAddr: a.HardwareAddr, Flags: a.Flags,
+		Kind: from.Type(), Master: a.MasterIndex,
 	}
 	if a.RawFlags&unix.IFF_RUNNING != 0 {
 		l.Flags |= net.FlagRunning

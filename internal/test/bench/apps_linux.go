@@ -22,7 +22,7 @@ import (
 // the run is interrupted, it prints a report of what was done.
 func runApps(ctx context.Context, o options, out, errOut io.Writer) error {
 	began := time.Now()
-	report := AppReport{Report: Report{Began: began.UTC(), Results: []Result{}}, Apps: []AppResult{}}
+	report := AppReport{Began: began.UTC(), Results: []Result{}, Apps: []AppResult{}}
 	stacks := appStacks(o.peers)
 	for rep := range o.n {
 		for i := range stacks {
@@ -200,19 +200,17 @@ func appStacks(peers []string) []*appStack {
 func serfStack() *appStack {
 	sh := func(script string) unit { return unit{path: "/bin/sh", args: []string{"-c", script}} }
 	return &appStack{
-		stack: stack{
-			name: "serf + haproxy", peer: true, known: 2 * time.Second, vipOn: balancers[0].name,
-			setUp: func(*node) error { return nil },
-			balancer: func(i int) ([]unit, error) {
-				dir := filepath.Join(os.Getenv(workVar), fmt.Sprint("serf-", time.Now().UnixNano()), balancers[i].name)
-				err := errors.Join(os.MkdirAll(dir, 0o700), writeServers(dir, nil))
-				self, e := os.Executable()
-				handler := fmt.Sprintf("member-join,member-leave,member-failed,member-update=%s %s %s", self, serfHandlerArg, dir)
-				return []unit{sh(reloadCommand(dir, "") + "; exec " + serfCommand(balancers[i], "lb") + " -event-handler '" + handler + "'")}, errors.Join(err, e)
-			},
-			app: func(p hostAddr) unit {
-				return sh(tandemPath() + " " + strings.Join(webapp(p), " ") + " & exec " + serfCommand(p, "web"))
-			},
+		name: "serf + haproxy", peer: true, known: 2 * time.Second, vipOn: balancers[0].name,
+		setUp: func(*node) error { return nil },
+		balancer: func(i int) ([]unit, error) {
+			dir := filepath.Join(os.Getenv(workVar), fmt.Sprint("serf-", time.Now().UnixNano()), balancers[i].name)
+			err := errors.Join(os.MkdirAll(dir, 0o700), writeServers(dir, nil))
+			self, e := os.Executable()
+			handler := fmt.Sprintf("member-join,member-leave,member-failed,member-update=%s %s %s", self, serfHandlerArg, dir)
+			return []unit{sh(reloadCommand(dir, "") + "; exec " + serfCommand(balancers[i], "lb") + " -event-handler '" + handler + "'")}, errors.Join(err, e)
+		},
+		app: func(p hostAddr) unit {
+			return sh(tandemPath() + " " + strings.Join(webapp(p), " ") + " & exec " + serfCommand(p, "web"))
 		},
 		quit: func(app *node) error {
 			for _, u := range app.services {
@@ -233,17 +231,15 @@ func serfStack() *appStack {
 // repeat, and checks more often than Tandem does by default.
 func retryStack() *appStack {
 	return &appStack{
-		stack: stack{
-			name: "haproxy, retry-on", peer: true, known: 2 * time.Second, vipOn: balancers[0].name,
-			setUp: func(*node) error { return nil },
-			balancer: func(i int) ([]unit, error) {
-				dir := filepath.Join(os.Getenv(workVar), "retry")
-				cfg := filepath.Join(dir, balancers[i].name+".cfg")
-				err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(cfg, []byte(retryConf()), 0o600))
-				return []unit{{path: haproxyPath, args: []string{"-q", "-db", "-f", cfg}}}, err
-			},
-			app: func(p hostAddr) unit { return unit{path: tandemPath(), args: webapp(p)} },
+		name: "haproxy, retry-on", peer: true, known: 2 * time.Second, vipOn: balancers[0].name,
+		setUp: func(*node) error { return nil },
+		balancer: func(i int) ([]unit, error) {
+			dir := filepath.Join(os.Getenv(workVar), "retry")
+			cfg := filepath.Join(dir, balancers[i].name+".cfg")
+			err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(cfg, []byte(retryConf()), 0o600))
+			return []unit{{path: haproxyPath, args: []string{"-q", "-db", "-f", cfg}}}, err
 		},
+		app:  func(p hostAddr) unit { return unit{path: tandemPath(), args: webapp(p)} },
 		quit: (*node).stop,
 	}
 }

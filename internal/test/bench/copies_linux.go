@@ -59,7 +59,7 @@ func measureCopies(ctx context.Context, o options, out, errOut io.Writer) error 
 		ports = append(ports, firstCopiedPort+i)
 	}
 	stacks := natStacks(o, ports, apps[:1])
-	report := CopiesReport{Report: Report{Began: began.UTC(), Results: []Result{}}}
+	report := CopiesReport{Began: began.UTC(), Results: []Result{}}
 	for range o.n {
 		r, err := copiesOnce(ctx, stacks[0])
 		if err != nil {

@@ -30,7 +30,7 @@ func dockerRun(ctx context.Context, o options, out, errOut io.Writer) (ok bool, 
 		return false, err
 	}
 	defer func() { err = errors.Join(err, d.remove()) }()
-	report := DockerReport{Report: Report{Began: began.UTC(), Command: command(), Commit: commit()}}
+	report := DockerReport{Began: began.UTC(), Command: command(), Commit: commit()}
 	report.CPUs, report.CPU, report.Kernel, report.Go, report.Root = runtime.NumCPU(), cpu(), kernel(), runtime.Version(), isRealRoot()
 	err = d.measure(ctx, &report)
 	if o.logs != "" {

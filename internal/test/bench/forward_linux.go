@@ -72,7 +72,7 @@ func measureForward(ctx context.Context, o options, out, errOut io.Writer) error
 			}
 		}
 	}
-	report := ForwardReport{Report: Report{Began: began.UTC(), Results: []Result{}}}
+	report := ForwardReport{Began: began.UTC(), Results: []Result{}}
 	if report.Forward, err = inTurns(ctx, o.n, stacks, errOut, forwardOnce); err != nil {
 		return err
 	}

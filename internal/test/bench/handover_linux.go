@@ -28,7 +28,7 @@ func handovers(ctx context.Context, o options, out, errOut io.Writer) error {
 		return err
 	}
 	began := time.Now()
-	report := HandoverReport{Report: Report{Began: began.UTC(), Results: []Result{}}, Handovers: []HandoverResult{}}
+	report := HandoverReport{Began: began.UTC(), Results: []Result{}, Handovers: []HandoverResult{}}
 	stacks := []string{"tandem"}
 	if len(o.peers) > 0 {
 		stacks = append(stacks, "keepalived")

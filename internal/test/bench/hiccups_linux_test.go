@@ -37,7 +37,7 @@ func TestAnOverloadIsJudgedByTheRequestsServedInTime(t *testing.T) {
 		"behind, by":            {InTime: 100, Waited: time.Hour},
 		"WORSE: served in time": {InTime: 89},
 	} {
-		overload := &take{scene: scene{byTimeliness: true}, results: []kit.Result{r, {InTime: 100}}}
+		overload := &take{byTimeliness: true, results: []kit.Result{r, {InTime: 100}}}
 		if got := overload.verdict(); !strings.HasPrefix(got, want) {
 			t.Errorf("%+v: got %q, want %q", r, got, want)
 		}

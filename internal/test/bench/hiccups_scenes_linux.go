@@ -26,8 +26,8 @@ type scene struct {
 func rows(site string, setup kit.Setup, load kit.Load, faults ...kit.Fault) (all []scene) {
 	for _, f := range faults {
 		all = append(all, scene{
-			Scene: kit.Scene{Setup: setup, Load: load, Faults: []kit.Fault{f}},
-			name:  site + "/" + f.Name, cost: f.Cost, noise: f.Noise,
+			Setup: setup, Load: load, Faults: []kit.Fault{f},
+			name: site + "/" + f.Name, cost: f.Cost, noise: f.Noise,
 		})
 	}
 	return all
@@ -164,7 +164,7 @@ func busyScenes() [][]scene {
 
 // series returns one scene with all the faults, which may move the VIP so often.
 func series(name string, setup kit.Setup, load kit.Load, moves int, faults ...kit.Fault) []scene {
-	return []scene{{Scene: kit.Scene{Setup: setup, Load: load, Faults: faults}, name: name, cost: kit.Losses{VIPMoves: moves}}}
+	return []scene{{Setup: setup, Load: load, Faults: faults, name: name, cost: kit.Losses{VIPMoves: moves}}}
 }
 
 // balancerScenes shorten drain_time, so that a drain that cuts sessions does so within the scene.

@@ -59,7 +59,7 @@ func idle(ctx context.Context, o options, out, errOut io.Writer) error {
 	if o.before != "" {
 		stacks = append(stacks, withApply(beforeProxy, beforePath()))
 	}
-	report := IdleReport{Report: Report{Began: began.UTC(), Results: []Result{}}}
+	report := IdleReport{Began: began.UTC(), Results: []Result{}}
 	find := map[string]*IdleResult{}
 	for rep := range o.n {
 		for i := range stacks {

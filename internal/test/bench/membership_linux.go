@@ -39,7 +39,7 @@ type goTestResults struct {
 // runMembership measures what was asked for. It prints the report, even of a run that was interrupted.
 func runMembership(ctx context.Context, o options, out, errOut io.Writer) error {
 	began := time.Now()
-	r := CrowdReport{Report: Report{Began: began.UTC(), Results: []Result{}}, Crowds: []Crowd{}}
+	r := CrowdReport{Began: began.UTC(), Results: []Result{}, Crowds: []Crowd{}}
 	for range o.n {
 		if o.has("agents") && ctx.Err() == nil {
 			c := runCrowd(ctx, o, errOut)

@@ -70,7 +70,7 @@ func natMissing(o options) error {
 // measureNAT measures mode = "nat" beside HAProxy's TCP mode.
 func measureNAT(ctx context.Context, o options, out, errOut io.Writer) error {
 	began := time.Now()
-	report := NATReport{Report: Report{Began: began.UTC(), Results: []Result{}}}
+	report := NATReport{Began: began.UTC(), Results: []Result{}}
 	var stacks []*stack
 	if o.has("sessions") {
 		report.Losses, stacks = o.losses, natStacks(o, sessions.Ports, apps[:1])

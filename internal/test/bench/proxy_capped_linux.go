@@ -48,7 +48,7 @@ func measureCapped(ctx context.Context, l *lab.Lab, near *lab.Host, s scenario, 
 		return t, fmt.Errorf("%s: %w", needsCgroups, err)
 	}
 	defer func() { err = errors.Join(err, near.PowerOff(), removeGroup(string(group))) }()
-	c := &cappedTrial{farTrial: farTrial{scenario: s, host: other}, received: make([]atomic.Int64, s.conns), cut: make([]atomic.Bool, s.conns)}
+	c := &cappedTrial{scenario: s, host: other, received: make([]atomic.Int64, s.conns), cut: make([]atomic.Bool, s.conns)}
 	listener, err := other.Listen("tcp", netip.MustParseAddrPort(s.backend()))
 	if err != nil {
 		return t, err

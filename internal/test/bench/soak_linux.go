@@ -55,7 +55,7 @@ const (
 // soak makes apps join and leave, moves the VIP, and changes the configuration, under a light load. It fails if
 // a client did not get everything, or if a process grows.
 func soak(ctx context.Context, o options, out, errOut io.Writer) error {
-	report := SoakReport{Report: Report{Began: time.Now().UTC(), Results: []Result{}}, Minutes: o.minutes, Seed: o.seed, Done: map[string]int{}, Kinds: map[string]int{}}
+	report := SoakReport{Began: time.Now().UTC(), Results: []Result{}, Minutes: o.minutes, Seed: o.seed, Done: map[string]int{}, Kinds: map[string]int{}}
 	st := tandem(0)
 	st.balancer = soakStack
 	if err := writeSoakConfig(0); err != nil {

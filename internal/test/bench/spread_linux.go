@@ -64,7 +64,7 @@ func measureSpread(ctx context.Context, o options, out, errOut io.Writer) error 
 	began := time.Now()
 	all := options{peers: o.peers, adverts: []time.Duration{0}, tandem: o.tandem, spread: true}
 	stacks := stacksFor(all, errOut)
-	report := SpreadReport{Report: Report{Began: began.UTC(), Results: []Result{}}}
+	report := SpreadReport{Began: began.UTC(), Results: []Result{}}
 	for range o.n {
 		for _, lost := range []string{"active", "other"} {
 			for _, st := range stacks {

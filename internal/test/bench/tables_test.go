@@ -11,7 +11,7 @@ import (
 )
 
 func TestTheReportOfAppsIsATable(t *testing.T) {
-	r := AppReport{Report: Report{Began: time.Unix(0, 0).UTC(), Commit: "abc", Command: "cmd"}}
+	r := AppReport{Began: time.Unix(0, 0).UTC(), Commit: "abc", Command: "cmd"}
 	for _, ms := range []float64{80, 70, 90} {
 		x := r.find("join", "tandem")
 		x.Trials = append(x.Trials, AppTrial{FirstMS: ms, SlowMS: 10, Requests: 100})

@@ -15,7 +15,7 @@ func TestARowOfTransfersMarksWhatIsClearlyBehindHAProxy(t *testing.T) {
 }
 
 func TestATransferThatLacksAByteIsNotWhole(t *testing.T) {
-	trial := &transferTrial{transferRow: transferRow{kind: shortKind}}
+	trial := &transferTrial{kind: shortKind}
 	var body bytes.Buffer
 	trial.send(&body)
 	for size, want := range map[int]bool{shortKind.size: true, shortKind.size - 1: false} {

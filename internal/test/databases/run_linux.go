@@ -103,7 +103,7 @@ func Run(ctx context.Context, c Config) (v Verdict, err error) {
 	if err != nil {
 		return v, err
 	}
-	r := &run{Config: c, db: kinds[c.Name], ledger: ledger{began: time.Now()}}
+	r := &run{Config: c, db: kinds[c.Name], began: time.Now()}
 	defer func() { err = errors.Join(err, l.Close(), r.saveLogs()) }()
 	if err := r.build(l); err != nil {
 		return v, err

@@ -87,7 +87,7 @@ func Read(file string) (Document, error) {
 
 // Parse parses the text of the named file. It knows only the part of Markdown that these documents use.
 func Parse(file, text string) Document {
-	p := parser{Document: Document{File: file}}
+	p := parser{File: file}
 	lines := strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 	for i := 0; i < len(lines); {
 		i = p.next(lines, i)

@@ -98,7 +98,7 @@ func TestHooksAndTemplatesFollowEventsWithoutAnyRight(t *testing.T) {
 	if fds := strings.Fields(read("fd")); len(fds) != 4 { // the last descriptor is that of ls
 		t.Errorf("a hook has the descriptors %v", fds)
 	}
-	for _, line := range strings.Split(strings.TrimSpace(read("env")), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSpace(read("env")), "\n") {
 		if name, _, _ := strings.Cut(line, "="); !strings.HasPrefix(name, "TANDEM_") && name != "PATH" && name != "PWD" && name != "SHLVL" && name != "_" && name != "OLDPWD" {
 			t.Errorf("a hook inherits %s", line)
 		}

@@ -421,7 +421,7 @@ listen stats
 	w.both("the checks", "api/a UP L4OK, closed/c DOWN L4CON, web/a UP L7OK, web/b UP L7OK", checks)
 	for _, lb := range []string{"lb1", "lb2"} { // each request counts, so none is repeated
 		var got []string
-		for _, c := range strings.Fields("client/login client/login client/login client/login client/ client/api client/api client/api web2/api web2/api web2/api web2/login") {
+		for c := range strings.FieldsSeq("client/login client/login client/login client/login client/ client/api client/api client/api web2/api web2/api web2/api web2/login") {
 			from, path, _ := strings.Cut(c, "/")
 			got = append(got, w.request(from, 8080, "GET /"+path)(addrOf(lb)))
 		}

@@ -36,7 +36,7 @@ func wantsReleased() bool {
 	if os.Getenv(releasedVar)+os.Getenv(releasedMissingVar) != "" || flag.Lookup("test.list").Value.String() != "" {
 		return false
 	}
-	pattern := strings.Split(flag.Lookup("test.run").Value.String(), "/")[0]
+	pattern, _, _ := strings.Cut(flag.Lookup("test.run").Value.String(), "/")
 	matches, _ := regexp.MatchString(pattern, "TestThisVersionAndTheReleasedOneAreAPair")
 	return testenv.All() || matches || strings.Contains(pattern, "Released")
 }

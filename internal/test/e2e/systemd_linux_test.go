@@ -82,8 +82,8 @@ func (m *manager) received() string {
 func (m *manager) summary() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for i := len(m.lines) - 1; i >= 0; i-- {
-		if s, ok := strings.CutPrefix(m.lines[i], "STATUS="); ok {
+	for _, v := range slices.Backward(m.lines) {
+		if s, ok := strings.CutPrefix(v, "STATUS="); ok {
 			return s
 		}
 	}

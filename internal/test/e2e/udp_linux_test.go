@@ -111,7 +111,7 @@ const retryTime = time.Second
 // ask sends a question, and returns nil when the right answer has come.
 func ask(c net.Conn, id uint16, timeout time.Duration) error {
 	q := dnsmessage.Message{
-		Header:    dnsmessage.Header{ID: id, RecursionDesired: true},
+		ID: id, RecursionDesired: true,
 		Questions: []dnsmessage.Question{{Name: dnsmessage.MustNewName("www.example.test."), Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}},
 	}
 	b, err := q.Pack()

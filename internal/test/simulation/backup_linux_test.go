@@ -27,7 +27,7 @@ func (w *world) noteSpared(s step, victim *node) {
 
 // route opens a connection that the host with the VIP translates by rules of its own, as a gateway does. It has no socket there.
 func (w *world) route() {
-	c := &connection{client: client{since: w.now, silent: len(w.routed) < maxSilent}}
+	c := &connection{since: w.now, silent: len(w.routed) < maxSilent}
 	if c.at = w.firstHop(&c.client); c.at == nil || c.at.off || !c.at.hasVIP || w.config.ECMP {
 		return
 	}

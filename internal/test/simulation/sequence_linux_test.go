@@ -182,7 +182,7 @@ func (q sequence) shrink(fails func(sequence) bool) sequence {
 				q, shorter = other, true
 			}
 		}
-		for i := len(q.steps) - 1; i >= 0; i-- {
+		for i := range slices.Backward(q.steps) {
 			try(sequence{q.seed, q.features, slices.Delete(slices.Clone(q.steps), i, i+1)})
 		}
 		for i := len(q.features) - 1; i >= 2; i-- { // every cluster has the first two

@@ -153,10 +153,11 @@ func (t *tracker) flush() {
 func (t *tracker) translate(client netip.AddrPort, syn bool) *tracked {
 	e := t.find(client)
 	if e == nil {
-		e = &tracked{renewal: service.TCP + nat.IdleMargin, Entry: conntrack.Entry{
-			Flow: conntrack.Flow{Client: client, Service: service.Addr}, Backend: t.plan.Backends["db"][0].Addr,
+		e = &tracked{
+			renewal: service.TCP + nat.IdleMargin,
+			Client:  client, Service: service.Addr, Backend: t.plan.Backends["db"][0].Addr,
 			Source: netip.AddrPortFrom(service.Addr.Addr(), client.Port()), State: conntrack.Established, Assured: syn, Timeout: service.TCP,
-		}}
+		}
 		t.entries[client] = e
 		t.report(conntrack.Event{Entry: e.Entry})
 	}

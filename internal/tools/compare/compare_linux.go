@@ -293,7 +293,7 @@ func (c *comparison) source(q question) netip.Addr {
 
 // askBoth asks in parallel, since a dropped request takes all of requestTimeout. before is the previous try, or nil.
 func (c *comparison) askBoth(ctx context.Context, q question, before *outcome) outcome {
-	o := outcome{question: q, verdict: verdict{plan: c.plan}}
+	o := outcome{question: q, plan: c.plan}
 	var both sync.WaitGroup
 	both.Go(func() { o.old = c.old.ask(ctx, q) })
 	o.now = c.now.ask(ctx, q)

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -253,9 +254,7 @@ func (m *mock) serveHTTP2(c net.Conn, k link, s *importer.TestServer) {
 		Protocols: new(http.Protocols),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			status, header, body := m.respond(q, k, s)
-			for name, values := range header {
-				w.Header()[name] = values
-			}
+			maps.Copy(w.Header(), header)
 			w.WriteHeader(max(status, 200))
 			io.WriteString(w, body)
 		}),

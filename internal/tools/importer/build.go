@@ -554,8 +554,7 @@ func plainText(name string, data []byte) ([]byte, error) {
 // readText reads a text file that a source names.
 func readText(readFile func(string) ([]byte, error), name string) ([]byte, error) {
 	data, err := readFile(name)
-	var known *fs.PathError
-	if errors.As(err, &known) { // otherwise the error would repeat the name
+	if known, ok := errors.AsType[*fs.PathError](err); ok { // otherwise the error would repeat the name
 		err = known.Err
 	}
 	if err != nil {

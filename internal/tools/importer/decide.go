@@ -331,7 +331,7 @@ func (d *decider) applyRest(s step, m match, rest []step) error {
 	if err := d.run(rest, m); err != nil {
 		return err
 	}
-	return d.add(decision{match: m, ruleAction: ruleAction{allow: true}, from: s.from})
+	return d.add(decision{match: m, allow: true, from: s.from})
 }
 
 func (d *decider) add(r decision) error {

@@ -39,7 +39,7 @@ func (b *builder) userlist(sec *section) {
 		switch {
 		case w[0] == "group" && len(w) > 1:
 			if len(w) > 3 && w[2] == "users" {
-				for _, u := range strings.Split(w[3], ",") {
+				for u := range strings.SplitSeq(w[3], ",") {
 					member[u] = append(member[u], w[1])
 				}
 			}

@@ -32,7 +32,7 @@ func newFilters(cond []conjunction, backend *proxy, from position) (all []*filte
 	for _, c := range cond {
 		for _, m := range c.is {
 			for _, part := range split(decision{match: m}) {
-				f := &filter{block: block{head: filterHead, from: from}}
+				f := &filter{head: filterHead, from: from}
 				f.require(part.match)
 				if err := f.exclude(c.except); err != nil {
 					return nil, err

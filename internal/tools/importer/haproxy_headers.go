@@ -239,7 +239,7 @@ func (r reader) setsHost(at position) bool {
 // describesClient reports whether the edit is for a header that Tandem writes about the client. Only a filter can
 // change these.
 func (e edit) describesClient() bool {
-	return !e.response && (&route.Filter{Rule: route.Rule{RemoveRequest: []string{e.name}}}).ChangesForwarded()
+	return !e.response && (&route.Filter{RemoveRequest: []string{e.name}}).ChangesForwarded()
 }
 
 // keepsForwarded reports whether an edit removes a value that Tandem would pass on, since it comes from a trusted proxy.

@@ -357,7 +357,7 @@ func (l *limits) denyByFilter(p *proxy, x *ruleList, d directive, cond []string)
 // newFilters returns a copy of the filters for one frontend.
 func (l *limits) newFilters() (all []*filter) {
 	for _, f := range l.filters {
-		all = append(all, &filter{block: block{head: f.head, from: f.from, lines: slices.Clone(f.lines)}})
+		all = append(all, &filter{head: f.head, from: f.from, lines: slices.Clone(f.lines)})
 	}
 	return all
 }

@@ -88,7 +88,7 @@ func (b *builder) variations(p *proxy, base TestRequest) []TestRequest {
 		if w[0] == "acl" && len(w) > 2 {
 			seen.add(read, w[2:])
 		}
-		for i := 0; i < len(w); i++ { // anonymous ACLs
+		for i := range w { // anonymous ACLs
 			if strings.TrimLeft(w[i], "!") != "{" {
 				continue
 			}

@@ -28,7 +28,7 @@ func (x *transfer) run(receiver int64, d time.Duration) (rate int64) {
 
 func TestReadAheadFollowsPaceAndDistance(t *testing.T) {
 	for _, rtt := range []time.Duration{100 * time.Microsecond, 5 * time.Millisecond, 40 * time.Millisecond, 200 * time.Millisecond} {
-		x := transfer{rtt: rtt, Progress: Progress{Share: MaxAhead}}
+		x := transfer{rtt: rtt, Share: MaxAhead}
 		for _, receiver := range []int64{200e3, 125e6, 20e3, 12e6, 200e3} {
 			if got := x.run(receiver, time.Second); got != receiver {
 				t.Errorf("round trip %v: a receiver of %d bytes/s gets %d", rtt, receiver, got)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -120,9 +121,7 @@ func (s *session) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	h := w.Header()
 	h["Date"], h["Content-Type"] = nil, nil // otherwise the server would add them where the response has none
-	for name, values := range resp.Header {
-		h[name] = values
-	}
+	maps.Copy(h, resp.Header)
 	beginWrite(w, timeout)
 	w.WriteHeader(resp.StatusCode)
 	if err := s.copyBody(w, resp, timeout); err != nil {
@@ -145,9 +144,7 @@ func beginWrite(w http.ResponseWriter, timeout time.Duration) {
 func (s *session) request(w http.ResponseWriter, r *http.Request, body *requestBody) *http.Request {
 	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{Got1xxResponse: func(code int, header textproto.MIMEHeader) error {
 		h := w.Header()
-		for name, values := range header {
-			h[name] = values
-		}
+		maps.Copy(h, header)
 		beginWrite(w, s.set.Client)
 		w.WriteHeader(code)
 		clear(h)

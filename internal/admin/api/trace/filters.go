@@ -73,7 +73,7 @@ func guardWarnings(table *route.Table, e route.Explanation) (all []string) {
 	}
 	for _, k := range e.Guards {
 		r := table.Rule(k)
-		effects := (&route.Filter{Rule: route.Rule{Auth: r.Auth, Rate: r.Rate}}).Effects()
+		effects := (&route.Filter{Auth: r.Auth, Rate: r.Rate}).Effects()
 		if r.BodyLimit > 0 {
 			effects = append(effects, fmt.Sprintf("limits the body to %d bytes unless the frontend's limit is lower", r.BodyLimit))
 		}

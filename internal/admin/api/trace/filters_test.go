@@ -18,8 +18,8 @@ func TestFiltersAndHiddenRulesAreListed(t *testing.T) {
 		Frontend: "f", Listen: ":80", Pool: "web",
 		Rules: []route.Rule{{Name: "api", Hosts: []string{"api"}, Pool: "api"}, {Name: "admin", Prefixes: admin, Auth: "staff"}},
 		Filters: []route.Filter{
-			{Rule: route.Rule{Name: "office", Prefixes: admin}, Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}},
-			{Rule: route.Rule{Name: "key", SetRequest: [][2]string{{"X-Key", "secret"}}}},
+			{Name: "office", Prefixes: admin, Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}},
+			{Name: "key", SetRequest: [][2]string{{"X-Key", "secret"}}},
 		},
 	}}
 	const both = "[{office [allows only 10.0.0.0/8]} {key [sets request header X-Key]}]"
@@ -43,7 +43,7 @@ func TestFiltersAndHiddenRulesAreListed(t *testing.T) {
 func TestWhatDependsOnTheClientsIdentityIsSaid(t *testing.T) {
 	routes := []settings.Routes{{
 		Frontend: "f", Listen: ":443", TLS: true, Pool: "web", CertificateHosts: []string{"admin"},
-		Filters: []route.Filter{{Rule: route.Rule{Name: "staff"}, NotUsers: []string{"ann"}, Deny: []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}}},
+		Filters: []route.Filter{{Name: "staff", NotUsers: []string{"ann"}, Deny: []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}}},
 	}}
 	const filter = `pool [{staff [applies only if the user is not "ann" denies 0.0.0.0/0]}] `
 	for host, want := range map[string]string{"www": "[]", "admin": "[clients of this host are asked for a certificate]"} {
@@ -59,8 +59,8 @@ func TestWhatDependsOnTheClientsIdentityIsSaid(t *testing.T) {
 
 func TestAPreflightGetsTandemsOwnResponse(t *testing.T) {
 	routes := []settings.Routes{{Frontend: "f", Listen: ":80", Pool: "web", Filters: []route.Filter{
-		{Rule: route.Rule{Name: "staff", Auth: "staff"}},
-		{Rule: route.Rule{Name: "cors", Prefixes: []string{"/api"}}, CORS: route.CORS{AllowOrigins: []string{"https://app"}}},
+		{Name: "staff", Auth: "staff"},
+		{Name: "cors", Prefixes: []string{"/api"}, AllowOrigins: []string{"https://app"}},
 	}}}
 	const put = "Access-Control-Request-Method: PUT"
 	for _, tc := range []struct{ path, origin, header, want string }{
@@ -99,8 +99,8 @@ func TestARequestWhoseTLSAProxyHasEnded(t *testing.T) {
 func TestAGuardRefusesAForgerWhoseAddressIsNotGiven(t *testing.T) {
 	everybody := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
 	routes := []settings.Routes{{Frontend: "f", Listen: ":80", Pool: "web", Filters: []route.Filter{
-		{Rule: route.Rule{Name: "in"}, ForwardAuth: &route.ForwardAuth{Pool: "sso", Path: "/", Headers: []string{"X-User"}, Timeout: time.Second}},
-		{Rule: route.Rule{Name: "guard", Headers: [][2]string{{"X-User", ""}}}, Deny: everybody},
+		{Name: "in", ForwardAuth: &route.ForwardAuth{Pool: "sso", Path: "/", Headers: []string{"X-User"}, Timeout: time.Second}},
+		{Name: "guard", Headers: [][2]string{{"X-User", ""}}, Deny: everybody},
 	}}}
 	for header, want := range map[string]string{"X-User: ann": "refused", "X-Other: ann": "pool"} {
 		a, err := trace.Explain(routes, trace.Query{URL: "http://www/", Headers: []string{header}})

@@ -23,7 +23,7 @@ func TestProtectionOfOtherSpellingsIsExplained(t *testing.T) {
 			{Name: "api", Prefixes: []string{"/api"}, ReplacePrefix: "/", Pool: "api"},
 		},
 		Filters: []route.Filter{{
-			Rule: route.Rule{Name: "office", Prefixes: []string{"/office"}}, Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
+			Name: "office", Prefixes: []string{"/office"}, Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
 		}},
 	}}
 	for path, want := range map[string]string{

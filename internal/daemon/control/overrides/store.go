@@ -196,8 +196,7 @@ func (s *Store) save() bool {
 
 // errnoOf returns an error without the operation and the file name, since the file was passed without its name.
 func errnoOf(err error) error {
-	var known syscall.Errno
-	if errors.As(err, &known) {
+	if known, ok := errors.AsType[syscall.Errno](err); ok {
 		return known
 	}
 	return err

@@ -272,8 +272,7 @@ func WithRights(p status.Process) status.Process {
 
 // remedy says where to look for the cause of an end.
 func remedy(err error) string {
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		if status, ok := exit.Sys().(syscall.WaitStatus); ok && status.Signaled() && status.Signal() == syscall.SIGKILL {
 			return "if nobody killed it, the host or its control group was out of memory: journalctl -k"
 		}

@@ -51,11 +51,11 @@ func (f *Fence) rules(cfg Config, mark uint32) *nft.Batch {
 		nft.Chain
 		source, onlyLocal bool
 	}{
-		{Chain: nft.Chain{Name: "ingress", Hook: nft.HookInetIngress, Priority: first, Device: cfg.Device}},
-		{Chain: nft.Chain{Name: "prerouting", Hook: nft.HookPrerouting, Priority: first}, onlyLocal: true},
-		{Chain: nft.Chain{Name: "output", Hook: nft.HookOut, Priority: first}, source: true},
-		{Chain: nft.Chain{Name: "own_clients", Hook: nft.HookOut, Priority: first}, onlyLocal: true},
-		{Chain: nft.Chain{Name: "postrouting", Hook: nft.HookPostrouting, Priority: last}, source: true, onlyLocal: true},
+		{Name: "ingress", Hook: nft.HookInetIngress, Priority: first, Device: cfg.Device},
+		{Name: "prerouting", Hook: nft.HookPrerouting, Priority: first, onlyLocal: true},
+		{Name: "output", Hook: nft.HookOut, Priority: first, source: true},
+		{Name: "own_clients", Hook: nft.HookOut, Priority: first, onlyLocal: true},
+		{Name: "postrouting", Hook: nft.HookPostrouting, Priority: last, source: true, onlyLocal: true},
 	} {
 		b.Chain(nft.Inet, f.table, c.Chain)
 		if c.Hook == nft.HookInetIngress || c.Hook == nft.HookPrerouting { // a peer's probe must reach the firewall of a spare

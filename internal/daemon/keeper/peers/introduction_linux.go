@@ -81,7 +81,7 @@ func openIntroduction(b []byte, keys [][]byte) (*introduction, error) {
 	}
 	head, rest := b[len(introductionMagic):introductionHead], b[introductionHead:]
 	in := &introduction{
-		asks: head[0]&1 != 0, ID: ID{Boot: binary.BigEndian.Uint64(head[1:])},
+		asks: head[0]&1 != 0, Boot: binary.BigEndian.Uint64(head[1:]),
 		addr: netip.AddrFrom16([16]byte(head[9:])).Unmap(), vip: netip.AddrFrom16([16]byte(head[25:])).Unmap(),
 	}
 	name := int(head[len(head)-1])

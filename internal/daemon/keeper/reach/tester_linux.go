@@ -141,7 +141,7 @@ func (t *Tester) Refresh(ctx context.Context) {
 		_, _ = t.call(ctx, active, message{Retest: true}, refreshTimeout) // the keeper notices if no report comes
 	}
 	// A spare makes no round for this. It only waits for the active's report, which is ahead in the inbox.
-	t.enqueue(request{message: message{ID: 1, Retest: true}, respond: func(*response) { finish() }})
+	t.enqueue(request{ID: 1, Retest: true, respond: func(*response) { finish() }})
 	<-ctx.Done()
 }
 

@@ -29,7 +29,7 @@ func TestWhatOneConfigurationLacksToServeTheClientsOfAnother(t *testing.T) {
 		c.Frontends[0].Rules = slices.Grow(c.Frontends[0].Rules, 1)[:1]
 		c.Frontends[0].Rules[0].Pool = "api"
 		for _, name := range []string{"web", "api", "unused"} {
-			c.Pools = append(c.Pools, config.Pool{Pool: settings.Pool{Name: name}})
+			c.Pools = append(c.Pools, config.Pool{Name: name})
 		}
 		cert := status.Certificate{Frontend: "https", Names: []string{"www.example.com"}, NotAfter: now.Add(time.Hour)}
 		change(c, &cert)

@@ -61,7 +61,7 @@ func newRunners(starts map[string]ipc.RunnerStart, c *config.Config, log *slog.L
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", firstOf(c, name), err)
 		}
-		made = append(made, &runner{Process: children.Process{Child: children.New(RunnerName, who, log)}, user: name, start: starts[name]})
+		made = append(made, &runner{Child: children.New(RunnerName, who, log), user: name, start: starts[name]})
 	}
 	return made, nil
 }

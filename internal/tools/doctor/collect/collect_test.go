@@ -18,7 +18,7 @@ func TestDoctorTriesOnlyBareChecksOfTCPServices(t *testing.T) {
 	var c config.Config
 	add := func(name, mode string, q check.Question, backends ...settings.StaticBackend) {
 		c.Frontends = append(c.Frontends, settings.Frontend{Pool: name, Mode: mode})
-		c.Pools = append(c.Pools, config.Pool{Pool: settings.Pool{Name: name, Check: settings.Check{Question: q}}, Members: settings.Members{Backends: backends}})
+		c.Pools = append(c.Pools, config.Pool{Name: name, Check: settings.Check{Question: q}, Members: settings.Members{Backends: backends}})
 	}
 	one, bare := settings.StaticBackend{Addr: at("127.0.0.1:1")}, check.Question{Kind: check.TCP}
 	add("db", "tcp", bare, one, settings.StaticBackend{Host: "db.test", Port: 2}, settings.StaticBackend{Addr: at("127.0.0.1:3"), Unchecked: true})
