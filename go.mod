@@ -7,6 +7,9 @@ toolchain go1.27.5
 // Older servers have certificates with negative serial numbers, which OpenSSL accepts.
 godebug x509negativeserial=1
 
+// Without ML-KEM, prefer X25519 as OpenSSL does. P-384 costs several times as much, at both ends.
+godebug tlsdemote256ecc=0
+
 require (
 	github.com/andybalholm/brotli v1.4.0
 	github.com/chromedp/cdproto v0.162.8

@@ -1,5 +1,6 @@
-// "go install" with a version ignores the godebug line of go.mod, so it is repeated here.
+// "go install" with a version ignores the godebug lines of go.mod, so they are repeated here.
 //go:debug x509negativeserial=1
+//go:debug tlsdemote256ecc=0
 
 // Command tandem is a high-availability load balancer in one binary: the balancer, the agent beside the apps, and the
 // operator's command line.
