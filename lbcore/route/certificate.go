@@ -54,16 +54,25 @@ func slashedName(name pkix.Name) string {
 	var out strings.Builder
 	for _, a := range name.Names {
 		kind := a.Type.String()
-		fmt.Fprintf(&out, "/%s=%v", cmp.Or(attributeNames[kind], kind), a.Value)
+		fmt.Fprintf(&out, "/%s=%s", cmp.Or(attributeNames[kind], kind), valueText(a.Value))
 	}
 	return escapeControls(out.String())
+}
+
+// valueText returns the value of an attribute. One that is no text is written as in RFC 4514, 2.4: as # and its DER in hex.
+func valueText(value any) string {
+	if text, ok := value.(string); ok {
+		return text
+	}
+	der, _ := asn1.Marshal(value) // cannot fail: it was read from DER
+	return "#" + hex.EncodeToString(der)
 }
 
 // firstCommonName differs from name.CommonName, which is the last one.
 func firstCommonName(name pkix.Name) string {
 	for _, a := range name.Names {
 		if attributeNames[a.Type.String()] == "CN" {
-			return escapeControls(fmt.Sprint(a.Value))
+			return escapeControls(valueText(a.Value))
 		}
 	}
 	return ""
@@ -90,10 +99,16 @@ var attributeNames = map[string]string{
 	"0.9.2342.19200300.100.1.1": "UID", "0.9.2342.19200300.100.1.25": "DC", "1.2.840.113549.1.9.1": "emailAddress",
 }
 
+// rawAttributeSET is a set of attributes whose values are not decoded yet. Package asn1 needs the end of that name.
+type rawAttributeSET []struct {
+	Type  asn1.ObjectIdentifier
+	Value asn1.RawValue
+}
+
 // distinguishedName writes a name with all its attributes, the last one first. pkix.Name.String would reorder them, drop
 // repeated ones, and let line feeds through.
 func distinguishedName(der []byte) string {
-	var name pkix.RDNSequence
+	var name []rawAttributeSET
 	if _, err := asn1.Unmarshal(der, &name); err != nil {
 		return "#" + hex.EncodeToString(der)
 	}
@@ -105,7 +120,11 @@ func distinguishedName(der []byte) string {
 			if short, ok := attributeNames[kind]; ok {
 				kind = short
 			}
-			attributes = append(attributes, kind+"="+escapeAttribute(fmt.Sprint(a.Value)))
+			value, text := valueText(a.Value), ""
+			if _, err := asn1.Unmarshal(a.Value.FullBytes, &text); err == nil {
+				value = escapeAttribute(text)
+			}
+			attributes = append(attributes, kind+"="+value)
 		}
 		parts = append(parts, strings.Join(attributes, "+"))
 	}

@@ -71,3 +71,21 @@ func TestNamesInHAProxysFormCannotEndAHeader(t *testing.T) {
 		t.Errorf("subject %q, common name %q", c.SlashedSubject, c.CommonName)
 	}
 }
+
+func TestNamesThatAreNoKnownTextStayApart(t *testing.T) {
+	const universalString = 28
+	for value, want := range map[*asn1.RawValue]string{
+		{Tag: universalString, Bytes: []byte{0, 0, 0, 'a'}}:       "CN=#1c0400000061",
+		{Tag: universalString, Bytes: []byte{0, 0, 0, 'b'}}:       "CN=#1c0400000062",
+		{Tag: asn1.TagBMPString, Bytes: []byte{0, 'a'}}:           "CN=a",
+		{Tag: asn1.TagT61String, Bytes: []byte{'a'}}:              "CN=a",
+		{Tag: asn1.TagIA5String, Bytes: []byte{'a'}}:              "CN=a",
+		{Tag: asn1.TagNumericString, Bytes: []byte{'1'}}:          "CN=1",
+		{Tag: asn1.TagUTF8String, Bytes: []byte("#1c0400000061")}: `CN=\#1c0400000061`,
+	} {
+		name := pkix.Name{ExtraNames: []pkix.AttributeTypeAndValue{{Type: asn1.ObjectIdentifier{2, 5, 4, 3}, Value: *value}}}
+		if got := certificateOf(t, name).Subject; got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
