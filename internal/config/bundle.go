@@ -11,6 +11,11 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"golang.org/x/text/unicode/rangetable"
 )
 
 // MaxBundle limits the bytes of a configuration and all files that it names, if they travel between balancers.
@@ -34,9 +39,24 @@ func (b *Bundle) Sum() string {
 	fmt.Fprintf(h, "%d %s", len(b.Text), b.Text)
 	for _, name := range slices.Sorted(maps.Keys(b.Files)) {
 		data := b.Files[name].Data
-		fmt.Fprintf(h, "%q %d %s", name, len(data), data)
+		fmt.Fprintf(h, "%s %d %s", quoteForSum(name), len(data), data)
 	}
 	return hex.EncodeToString(h.Sum(nil)[:16])
+}
+
+// quoteForSum is strconv.Quote as of Unicode 15, which escapes all later characters. Stored versions are known by their sums,
+// so these must not change when Go learns new characters.
+func quoteForSum(name string) string {
+	known := rangetable.Assigned("15.0.0")
+	var quoted strings.Builder
+	for _, r := range strconv.Quote(name) {
+		if unicode.Is(known, r) {
+			quoted.WriteRune(r)
+		} else {
+			quoted.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
+		}
+	}
+	return quoted.String()
 }
 
 // Parse checks the configuration of a bundle as [Load] would after the bundle was put at path. A bundle with a file that
