@@ -99,7 +99,7 @@ differ. To run more processes or redirect their output, use --config.`,
 	f.StringVar(&flags.Syslog, "syslog", "", "syslog server for the app's output: tls://HOST, tcp://HOST or udp://HOST, with :PORT")
 	dockerFlag(f, &flags.Docker, "announce this host's containers that have the label tandem.pool")
 	f.BoolVar(&flags.IgnoreTraefik, "ignore-traefik", false, "with --docker: lift the protection that Traefik's own settings gave the containers")
-	f.TextVar(&level, "log-level", slog.LevelInfo, "debug, info, warn or error")
+	f.TextVar(&level, "log-level", slog.LevelInfo, "the log's `level`: debug, info, warn or error")
 	return cmd
 }
 

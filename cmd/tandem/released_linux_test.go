@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -24,7 +25,8 @@ func commandLines() (lines []string) {
 	eachCommand(newRoot(), func(c *cobra.Command) {
 		lines = append(lines, c.CommandPath())
 		c.Flags().VisitAll(func(f *pflag.Flag) {
-			lines = append(lines, fmt.Sprintf("%s --%s %q %s %q %q", c.CommandPath(), f.Name, f.Shorthand, f.Value.Type(), f.DefValue, f.NoOptDefVal))
+			kind := strings.TrimPrefix(f.Value.Type(), "*slog.Level") // the pflag of the release had no name for this type
+			lines = append(lines, fmt.Sprintf("%s --%s %q %s %q %q", c.CommandPath(), f.Name, f.Shorthand, kind, f.DefValue, f.NoOptDefVal))
 		})
 	})
 	return lines
