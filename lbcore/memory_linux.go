@@ -187,8 +187,8 @@ func (g *governor) apply(b budget.Budget, used int64, plan budget.Plan) {
 	if len(plan.Shed) > 0 {
 		g.shed += g.sweep.shed(plan.Shed)
 		g.sweep.kernel, g.sweepAt = 0, time.Time{}
+		g.paused.Store(false) // if the pause lasted through the next sweep, a run of such plans would admit nobody
 	}
-	g.paused.Store(false) // if the pause lasted through the next sweep, a run of such plans would admit nobody
 	was, is := g.e.memorySnapshot(), MemorySnapshot{Budget: int64(b), Used: used, Low: time.Since(g.lowAt) < lowReported, Shed: g.shed}
 	is.Refused = g.refused.Load()
 	g.last.Store(&is)

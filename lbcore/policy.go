@@ -186,7 +186,7 @@ func (v *poolView) pick(w pickRequest) pickResult {
 		}
 		w.tried = nil // a backend has returned while the request was queued
 	}
-	if s := w.preferred; s != nil && v.sticky != nil && v.sticky.has(s) && !contains(w.tried, s) {
+	if s := w.preferred; s != nil && v.sticky != nil && v.sticky.has(s) && !slices.Contains(w.tried, s) {
 		if ok, held := s.reserve(); ok {
 			return pickResult{b: s, reserved: held}
 		}
@@ -210,7 +210,7 @@ func (v *poolView) pick(w pickRequest) pickResult {
 // pickFirst returns the first backend of the list that was not tried and has room.
 func (v *poolView) pickFirst(list, tried []*Backend) (got pickResult) {
 	for _, b := range list {
-		if contains(tried, b) {
+		if slices.Contains(tried, b) {
 			continue
 		}
 		if ok, held := b.reserve(); ok {
@@ -228,7 +228,7 @@ func (v *poolView) pickAny(w pickRequest) *Backend {
 		if b := v.pickAnother(w); b != nil {
 			return b
 		}
-		avail = w.filter(v.avail, func(b *Backend) bool { return !contains(w.tried, b) })
+		avail = w.filter(v.avail, func(b *Backend) bool { return !slices.Contains(w.tried, b) })
 	}
 	if len(avail) == 0 {
 		return nil
@@ -243,7 +243,7 @@ func (v *poolView) pickAnother(w pickRequest) *Backend {
 		return nil
 	}
 	for range len(w.tried) + 1 {
-		if b := v.policies[w.slot].Pick(v.avail, w.key); !contains(w.tried, b) {
+		if b := v.policies[w.slot].Pick(v.avail, w.key); !slices.Contains(w.tried, b) {
 			return b
 		}
 	}
@@ -253,7 +253,7 @@ func (v *poolView) pickAnother(w pickRequest) *Backend {
 // pickWithRoom is pick for the case that the policy's first choice had no room.
 func (v *poolView) pickWithRoom(w pickRequest) pickResult {
 	for {
-		candidates := w.filter(v.avail, func(b *Backend) bool { return b.hasRoom() && !contains(w.tried, b) })
+		candidates := w.filter(v.avail, func(b *Backend) bool { return b.hasRoom() && !slices.Contains(w.tried, b) })
 		if len(candidates) == 0 {
 			return pickResult{full: true}
 		}
@@ -279,10 +279,6 @@ func (w *pickRequest) filter(list []*Backend, wanted func(*Backend) bool) []*Bac
 		*w.scratch = out
 	}
 	return out
-}
-
-func contains(list []*Backend, b *Backend) bool {
-	return slices.Contains(list, b)
 }
 
 // maxScanned is the largest pool in which a policy looks at every backend for each request. For larger pools it keeps
@@ -608,7 +604,7 @@ func (h Hash) Pick(avail []*Backend, key uint64) *Backend {
 	}
 	at := key
 	for range probes {
-		if b := t.lookup(at); b != nil && (whole || contains(avail, b)) && (!bounded || b.withinShare(h.factor, total, t.weight)) {
+		if b := t.lookup(at); b != nil && (whole || slices.Contains(avail, b)) && (!bounded || b.withinShare(h.factor, total, t.weight)) {
 			return b
 		}
 		at = mix(at + 1)

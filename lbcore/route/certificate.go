@@ -120,9 +120,11 @@ func distinguishedName(der []byte) string {
 			if short, ok := attributeNames[kind]; ok {
 				kind = short
 			}
-			value, text := valueText(a.Value), ""
-			if _, err := asn1.Unmarshal(a.Value.FullBytes, &text); err == nil {
-				value = escapeAttribute(text)
+			var value string
+			if _, err := asn1.Unmarshal(a.Value.FullBytes, &value); err == nil {
+				value = escapeAttribute(value)
+			} else {
+				value = valueText(a.Value)
 			}
 			attributes = append(attributes, kind+"="+value)
 		}
