@@ -121,10 +121,15 @@ func StrayLists(text []byte) (issuers []string) {
 const countedSerialBits = 48
 
 // revokes spares a root, whose serial number is often chosen apart from those that it gives out. A list that matches none
-// of the authorities still counts where a serial number can mean only one certificate.
+// of the authorities still counts where a serial number can mean only one certificate. If the issuer's name
+// cannot be compared, every list counts.
 func (l *CRL) revokes(c *x509.Certificate, authorities Chain) bool {
 	if selfIssued(c) || !l.serials[c.SerialNumber.String()] {
 		return false
+	}
+	isNoText := func(a pkix.AttributeTypeAndValue) bool { _, text := a.Value.(string); return !text }
+	if slices.ContainsFunc(c.Issuer.Names, isNoText) {
+		return true
 	}
 	return l.isFrom(c.Issuer, c.AuthorityKeyId) || c.SerialNumber.BitLen() > countedSerialBits && !l.matches(authorities)
 }

@@ -1,6 +1,7 @@
 package certchain
 
 import (
+	"crypto/x509/pkix"
 	"encoding/asn1"
 	"encoding/pem"
 	"fmt"
@@ -110,5 +111,19 @@ func TestAListWithAnotherIssuerCountsWhereItCanMeanNobodyElse(t *testing.T) {
 		if stray := StrayLists(text); (err != nil) != c.revoked || (stray != nil) != c.stray {
 			t.Errorf("case %d: %v, stray lists %q", i, err, stray)
 		}
+	}
+}
+
+func TestAnAuthorityWhoseNameIsNoKnownTextStillRevokes(t *testing.T) {
+	const universalString = 28
+	name, _ := asn1.Marshal(pkix.RDNSequence{{{Type: asn1.ObjectIdentifier{2, 5, 4, 3}, Value: asn1.RawValue{Tag: universalString, Bytes: []byte{0, 0, 0, 'a'}}}}})
+	root := ct.Issue(nil, "", ct.CA, func(c *ct.Cert) { c.RawSubject = name })
+	ann, bob := ct.Issue(root, "ann", ct.Serial(7)), ct.Issue(root, "bob", ct.Serial(8))
+	check, err := Revocations([]byte(ct.PEM(root) + root.Revoke(ct.Day, ann)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if listed, other := check(Chain{ann.Certificate, root.Certificate}), check(Chain{bob.Certificate, root.Certificate}); listed == nil || other != nil {
+		t.Errorf("the revoked client gets %v, and the other one %v", listed, other)
 	}
 }
