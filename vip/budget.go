@@ -9,30 +9,33 @@ import (
 	"time"
 )
 
-// Budget limits the ARP and NDP frames of one interface. A switch with ARP inspection shuts a port that sends more than 15
-// in a second, and the kernel needs some of those.
+// Budget is a rate limit for the ARP and NDP frames of one interface. A switch with ARP inspection shuts a port that
+// sends more than 15 ARP frames in a second, and the kernel's own frames count towards those 15.
 //
-// In any second it allows ten frames, or three for each VIP if that is more. One is reserved for the announcement of each
-// VIP. The others are shared by [Urgency]. Answers do not count, and the announcement of a claim is never held back.
+// In any second a Budget allows ten frames, or three for each VIP if that is more. One frame for each VIP is reserved
+// for that VIP's announcement. The remaining frames are shared according to [Urgency]. Answers do not count, and the
+// announcement of a claim is never held back.
 //
 // Its zero value is ready, and a nil Budget allows everything. Its methods may be called from any goroutine.
 type Budget struct {
 	mu        sync.Mutex
 	began     time.Time   // when the first VIPs were added
-	shared    []time.Time // the shared frames of the last second
+	shared    []time.Time // when the frames of the last second were sent, except those that used a reserved slot
 	vips      map[netip.Addr]announcements
-	requested map[netip.Addr]time.Time // the requests of the last repeatWithin, by target
+	requested map[netip.Addr]time.Time // when each host was asked; entries expire after repeatWithin
 }
 
+// announcements records when a VIP was last announced, and when an announcement last used the VIP's reserved frame.
 type announcements struct{ last, reserved time.Time }
 
-// Urgency says which frames give way. Its value is how many a frame leaves for more urgent ones.
+// Urgency is the priority of a frame within a [Budget]. Its value is how many of the frames of each second must remain
+// available for more urgent frames, so a lower value is more urgent.
 type Urgency int
 
 // The urgencies.
 const (
 	Urgent  Urgency = 0 // a decision waits for the answer
-	Prompt  Urgency = 2 // clients may gain by it
+	Prompt  Urgency = 2 // the frame may help clients to reach a VIP sooner
 	Routine Urgency = 4
 )
 
@@ -40,14 +43,16 @@ const (
 	budgetWindow    = time.Second
 	minFrames       = 10
 	framesPerVIP    = 3
-	repeatWithin    = 20 * time.Millisecond // the same frame again adds nothing
+	repeatWithin    = 20 * time.Millisecond // repeating a frame within this time is useless
 	budgetRetryTime = 20 * time.Millisecond
 
-	// At a start the kernel asks for the peers and the backends, and answers them. Routine frames then leave it more room.
+	// Just after the program starts, the kernel sends many frames of its own: it resolves the peers and the backends,
+	// and answers their requests. So during startTime, a Routine frame is sent only if fewer than routineAtStart shared
+	// frames were sent in the last second.
 	startTime, routineAtStart = 4 * time.Second, 2
 )
 
-// Take reports whether a frame may be sent now, and then counts it.
+// Take reports whether a frame may be sent now. If so, it counts the frame as sent.
 func (b *Budget) Take(u Urgency) bool {
 	if b == nil {
 		return true
@@ -57,7 +62,7 @@ func (b *Budget) Take(u Urgency) bool {
 	return b.takeLocked(time.Now(), u)
 }
 
-// Wait is Take for a frame that can wait until ctx ends.
+// Wait blocks until a frame may be sent, and counts the frame as sent. If ctx ends first, it returns the error of ctx.
 func (b *Budget) Wait(ctx context.Context, u Urgency) error {
 	return retry(ctx, func() bool { return b.Take(u) })
 }
@@ -65,7 +70,9 @@ func (b *Budget) Wait(ctx context.Context, u Urgency) error {
 func (b *Budget) takeLocked(now time.Time, u Urgency) bool {
 	b.shared = slices.DeleteFunc(b.shared, func(at time.Time) bool { return now.Sub(at) >= budgetWindow })
 	limit := max(minFrames, framesPerVIP*len(b.vips)) - len(b.vips)
-	if len(b.shared)+int(u) >= limit || u == Routine && b.starts(now) && len(b.shared) >= routineAtStart {
+	usedUp := len(b.shared)+int(u) >= limit
+	yieldsToKernel := u == Routine && b.starts(now) && len(b.shared) >= routineAtStart
+	if usedUp || yieldsToKernel {
 		return false
 	}
 	b.shared = append(b.shared, now)
@@ -74,7 +81,7 @@ func (b *Budget) takeLocked(now time.Time, u Urgency) bool {
 
 func (b *Budget) starts(now time.Time) bool { return now.Sub(b.began) < startTime }
 
-// reserve makes room for the announcements of some VIPs.
+// reserve registers VIPs, so that one frame in each second is reserved for the announcement of each.
 func (b *Budget) reserve(vips []netip.Addr) {
 	if b == nil {
 		return
@@ -94,7 +101,7 @@ type occasion uint8
 
 const (
 	claimed   occasion = iota
-	corrected          // the neighbours may have learned something else
+	corrected          // the neighbours may have cached another MAC address for the VIP
 	repeated           // in case a frame was lost
 )
 
@@ -124,8 +131,9 @@ func (b *Budget) takeAnnouncement(vip netip.Addr, why occasion) bool {
 	return true
 }
 
-// awaitRequest is Wait for a request, whose answer all groups of the interface hear. It returns when the host is asked, and
-// whether the caller has to do that.
+// awaitRequest waits until the budget allows an ARP or NDP request to the host. All groups of the interface hear the
+// answer, so they share requests: send is false if another caller has just asked the same host. at is the time of the
+// request, whichever caller sends it.
 func (b *Budget) awaitRequest(ctx context.Context, host netip.Addr, u Urgency) (at time.Time, send bool, err error) {
 	if b == nil {
 		return time.Now(), true, nil

@@ -29,36 +29,35 @@ type Claimer struct {
 	wire Wire
 	log  *slog.Logger
 
-	op           chan struct{} // held by the operation that uses link and wire
+	op           chan struct{} // lock of the one operation that may use link and wire; see begin
 	wake         chan struct{} // tells Run that its timers have changed
 	strangerSeen chan struct{} // wakes watchTaken
 	ping         chan struct{} // asks the listener whether it is alive
 	listening    chan struct{} // closed when the listener begins
-	events       chan Event    // sent and closed by Run
+	events       chan Event    // only Run sends on this channel, and closes it
 	ran          atomic.Bool
 
 	muteLease muteLease
 
 	stations stations
-	sending  chan struct{} // held by the listener while it answers
+	sending  chan struct{} // lock that the listener holds while it answers a request; see awaitReply
 
 	resolveMu sync.Mutex
-	resolving map[*pendingResolve]bool // Resolves that wait
+	resolving map[*pendingResolve]bool // the calls of Resolve and Ping that wait for an answer
 
 	mu sync.Mutex // protects what follows; never held across a system call
 	st Status
-	// schedule of the announcements; stopped unless held.
+	// schedule times the announcements. It is stopped unless the group is held.
 	schedule schedule
 	// mustIntroduce asks Run to introduce the addresses to the stations that are known.
 	mustIntroduce bool
 	peers         []net.HardwareAddr
 	gateways      []netip.Addr
-	strangers     map[netip.Addr]net.HardwareAddr // hosts that have answered for addresses of the group, and are no peers
+	strangers     map[netip.Addr]net.HardwareAddr // by VIP, the host that answered a probe for it and is not a peer
 	peerHeld      bool                            // a peer has claimed an address of the group, or ExpectTakeover was called
-	muted         bool                            // Muter was asked, and st.IPv4.Mode and st.IPv6.Mode are valid
+	muted         bool                            // muteKernel has run, so st.IPv4.Mode and st.IPv6.Mode are valid
 	lastPong      time.Time                       // when the listener was last alive
-	// drainUntil is when the kernel removes the addresses of a draining node. Zero: it does not
-	// drain.
+	// drainUntil is when the kernel removes the addresses of a draining node. It is zero unless this node drains.
 	drainUntil time.Time
 	// restoreBy is when the lease would end without Config.LeaseLimit.
 	restoreBy time.Time
@@ -159,9 +158,9 @@ func (c *Claimer) claim(ctx context.Context) error {
 	return c.cfg.Mover.Claim(ctx)
 }
 
-// claimable reports whether a Claim can succeed for all addresses. It checks the carrier because
-// the kernel would accept an address without one, and then drop the announcement: first with an
-// error (ENOBUFS), later without. It changes nothing on the interface.
+// claimable returns the state of the interface, and an error if a Claim cannot succeed for all addresses. It checks the
+// carrier because the kernel would accept an address without a carrier, and then drop the announcement: first with an
+// error (ENOBUFS), later silently. claimable changes nothing on the interface.
 func (c *Claimer) claimable(ctx context.Context) (LinkState, error) {
 	st, err := c.link.State(ctx)
 	if err != nil {
@@ -322,7 +321,7 @@ func (c *Claimer) delAll(ctx context.Context) error {
 	return err
 }
 
-// del tries each address, even if ctx was cancelled.
+// del removes the addresses from the interface. It continues after an error, and even if ctx was cancelled.
 func (c *Claimer) del(ctx context.Context, addrs []netip.Prefix) error {
 	ctx = context.WithoutCancel(ctx)
 	var errs []error
@@ -344,7 +343,8 @@ func (c *Claimer) announceAll(ctx context.Context, why occasion) error {
 	return errors.Join(errs...)
 }
 
-// announce sends one announcement, if the gate is open. One that the budget refuses is left to the schedule.
+// announce sends one announcement, if the gate is open. If the budget refuses the frame, announce returns nil, and the
+// next scheduled announcement makes up for it.
 func (c *Claimer) announce(ctx context.Context, addr netip.Addr, why occasion, triggered time.Time) error {
 	if !c.checkGate(triggered) {
 		return fmt.Errorf("announcing %s: %w", addr, ErrGateShut)
@@ -373,8 +373,8 @@ func (c *Claimer) checkGate(triggered time.Time) bool {
 	return false
 }
 
-// form is the address with its prefix length on the interface. Unless Config.Forms gives another
-// one, it is a full-length prefix: it adds no route, and no other address depends on it.
+// form returns the address with the prefix length that it gets on the interface. Unless Config.Forms says otherwise,
+// that is /32 or /128: such a prefix adds no route, and no other address depends on it.
 func (c *Claimer) form(a netip.Addr) netip.Prefix {
 	if bits := c.cfg.Forms[a].Bits; bits != 0 {
 		return netip.PrefixFrom(a, bits)
@@ -421,8 +421,8 @@ func (c *Claimer) muteKernel(ctx context.Context) error {
 	return nil
 }
 
-// followMuter ends ModeLease for each family that the Muter has muted at a later try. The kernel no longer answers
-// there, so this process must. The caller holds mu.
+// followMuter changes a family from ModeLease to ModeKeeper if the Muter, which failed at first, has muted it since.
+// The kernel no longer answers for that family, so this process must. The caller holds mu.
 func (c *Claimer) followMuter() {
 	if c.st.IPv4.Mode == ModeLease && c.muting().IPv4.InForce {
 		c.st.IPv4.Mode = ModeKeeper
@@ -453,7 +453,9 @@ func (c *Claimer) Mute(ctx context.Context) error {
 	}
 	defer c.end()
 	now := time.Now()
-	c.restore(ctx, now) // or Run would do so later, and the group would not be muted
+	// If a pause has let the lease expire, put the addresses back now. Otherwise Mute would fail, and Run would later
+	// restore a group that is not muted.
+	c.restore(ctx, now)
 	if !c.holds(now) {
 		return fmt.Errorf("vip: mute: %w", ErrNotClaimed)
 	}
@@ -521,10 +523,10 @@ func (c *Claimer) Unmute(ctx context.Context) error {
 	return nil
 }
 
-// Drain is Mute for a node that finishes its connections while another node holds the addresses. If
-// this process dies, the kernel keeps the addresses until lasts has passed, so that the connections
-// continue. lasts is cut to whole seconds, from MinLease to MaxDrain. Claim and Release end the
-// drain. The errors are those of Mute.
+// Drain is Mute for a node that finishes its connections while another node holds the addresses. If this process dies,
+// the kernel keeps the addresses until lasts has passed (unless Config.LeaseLimit is shorter), so that the connections
+// continue. lasts is cut to whole seconds, from MinLease to MaxDrain. Claim and Release end the drain. The errors are
+// those of Mute.
 func (c *Claimer) Drain(ctx context.Context, lasts time.Duration) error {
 	if err := c.Mute(ctx); err != nil {
 		return err

@@ -18,7 +18,7 @@ const (
 	MutedLease   = 60 * time.Second // default if the kernel is mute
 	MinLease     = 1 * time.Second
 	MaxLease     = 1 * time.Hour
-	MaxDrain     = 25 * time.Hour // of Drain
+	MaxDrain     = 25 * time.Hour // the longest time that Claimer.Drain accepts
 )
 
 // Config says what a Claimer holds, and how.
@@ -27,8 +27,8 @@ type Config struct {
 	// IPv4 and IPv6 mixed if need be.
 	Addrs []netip.Addr
 
-	// Forms gives some of the addresses a subnet or a label. The others have neither, which is right for
-	// addresses that clients connect to.
+	// Forms gives some of the addresses a prefix length or a label. The others are added as /32 or /128 without a
+	// label, which is right for addresses that clients connect to.
 	Forms map[netip.Addr]Form
 
 	// Muter keeps the kernel silent about the addresses, so that only the Claimer answers for them. Without a
@@ -52,9 +52,10 @@ type Config struct {
 	// cleans up after a crash. Linux removes an address up to 0.3 s after its lease has ended.
 	Lease time.Duration
 
-	// LeaseLimit, unless it is zero, bounds MutedLease and the lease of a Drain. It suits a process whose connections
-	// end with it. It is cut to whole seconds, and is at least MinLease. A process that was only paused puts the
-	// addresses back, if it wakes before the unbounded lease would have ended.
+	// LeaseLimit, unless it is zero, is an upper limit for MutedLease and for the lease of a Drain. It suits a process
+	// whose connections die with it, so that the addresses are of no use after a crash. It is cut to whole seconds, and
+	// is at least MinLease. A process that was only paused puts the addresses back, if it wakes before the lease would
+	// have ended without this limit.
 	LeaseLimit time.Duration
 
 	// Adopt makes Run take over the addresses that an earlier run left on the interface, if the whole group
@@ -62,14 +63,14 @@ type Config struct {
 	// kernel is mute, only after a Claim. Without Adopt, Run removes them.
 	Adopt bool
 
-	// SkipTaken keeps one address that another host has from costing the whole group. Run asks for all addresses
-	// once, and so does Probe. Those for which a host answers that is no peer are left to it: they are not added,
-	// announced or answered for. Run asks for them again every second, and takes them when they are free. If other
-	// hosts have all addresses, nothing is skipped. Claim then asks again and fails, if SetPeers has named
-	// peers and none of them was seen to hold the group.
+	// SkipTaken lets this node hold the rest of the group when another host has taken some of the addresses. Run probes
+	// all addresses once, and so does Probe. An address for which a host other than a peer answers is left to that
+	// host: it is not added, announced or answered for. Run probes such addresses again every second, and takes them
+	// when they are free. If other hosts have all addresses, nothing is skipped. Claim then probes again and fails,
+	// provided that SetPeers has named peers and none of them was seen to hold the group.
 	SkipTaken bool
 
-	// Budget, if it is set, limits announcements and requests. All groups of an interface should have the same one.
+	// Budget, if it is set, limits announcements and requests. All groups of an interface should share one Budget.
 	Budget *Budget
 }
 
@@ -190,33 +191,33 @@ const (
 	// the address is lost.
 	renewals = 4
 
-	// mutedRenewals is the same if the kernel is mute: every 10 s of 60 s.
+	// mutedRenewals is how often a lease is renewed within its length if the kernel is mute: every 10 s for MutedLease.
 	mutedRenewals = 6
 
 	// gateRetry is the pause after the gate has refused an announcement. The code that opens the gate can
 	// call Announce if that is too slow.
 	gateRetry = 500 * time.Millisecond
 
-	// reannounceDelay is the pause from a request that the gate did not allow to answer until the announcement
-	// that replaces the answer. reannounceInterval is the shortest time between two such announcements.
+	// If the gate blocks the answer to a request, an announcement is sent in its place after reannounceDelay.
+	// reannounceInterval is the shortest time between two such announcements.
 	reannounceDelay    = 50 * time.Millisecond
 	reannounceInterval = time.Second
 
-	// claimsQueue is how many frames that claim our addresses wait for the goroutine that judges them. More
-	// are counted as missed.
+	// claimsQueue is how many frames in which other hosts claim our addresses can wait for runner.handleClaim. Further
+	// frames are dropped, and counted in Status.Missed.
 	claimsQueue = 64
 
 	// reconcileInterval is the longest time between two readings of the interface, which also renew the lease.
 	// Polling is needed because the kernel reports a flapping carrier up to 0.6 s late (measured).
 	reconcileInterval = 500 * time.Millisecond
 
-	// checkInterval is how often this node checks that the kernel would accept the addresses, as long as it
-	// would.
+	// checkInterval is how often this node checks that the kernel would accept the addresses. After the kernel has
+	// refused, the check is repeated at each reading of the interface instead.
 	checkInterval = 10 * time.Second
 
-	// A new owner introduces its addresses to the stations that it knows, in batches, as far as its budget
-	// allows. A second later it asks those again that have not answered. After introduceFor, a host's cache has
-	// corrected itself.
+	// After a claim, this node sends a request with a VIP as the sender to each host that it knows (see introduce.go).
+	// It sends them in batches, as far as the Budget allows. A second later it asks again the hosts that have not
+	// answered. It gives up after introduceFor, since by then the hosts' neighbour caches have corrected themselves.
 	introduceFor    = time.Minute
 	introduceBatch  = 32
 	introducePause  = 10 * time.Millisecond
@@ -226,9 +227,9 @@ const (
 	// readErrorPause is the wait after a read from the wire failed.
 	readErrorPause = 10 * time.Millisecond
 
-	// netlinkTimeout only guards against an answer that is lost. The kernel answers inside the call that sends the
-	// request, which no deadline ends, even if it waits for the kernel's lock (rtnl). So a short timeout would pass
-	// only while this process stands still, and would fail a request that has succeeded.
+	// netlinkTimeout only guards against a lost answer. The kernel answers during the system call that sends the
+	// request, and no deadline interrupts that call, even while it waits for the kernel's rtnl lock. So a short timeout
+	// would expire only while this process is paused, and would then fail a request that has succeeded.
 	netlinkTimeout = time.Minute
 
 	// restoreInterval is the shortest time between two restorations of a deleted address. It limits the cost

@@ -21,8 +21,9 @@
 // To stop in order, call Release, end the context and wait for Run. Then call Unmute with a context that has not
 // ended, and close muter, wire and link.
 //
-// The Muter is optional, but without it a killed process keeps its VIPs for two more seconds. A program that runs an
-// election should also use a [Gate], so that it stays silent after a pause until it knows whether a peer has taken over.
+// The Muter is optional, but without it the kernel answers for the VIPs of a killed process for up to two more seconds.
+// A program that runs an election should also use a [Gate], so that it stays silent after a pause until it knows
+// whether a peer has taken over.
 //
 // # Terms
 //
@@ -37,7 +38,7 @@
 //
 // # Methods by task
 //
-// Most programs need only the first line of these methods of [Claimer].
+// Most programs need only the methods in the first item of this list.
 //
 //   - Hold the VIPs: [Claimer.Run], [Claimer.Probe], [Claimer.Claim], [Claimer.Release], [Claimer.Unmute].
 //   - Observe: [Claimer.Events], [Claimer.Status], [Claimer.Summary], [Claimer.Beat], [Claimer.BeatAfter].
@@ -78,16 +79,16 @@
 //
 // [ModeKeeper] is the normal one, as described above.
 //
-// [ModeLease] applies without a Muter, or if the kernel or the rights of this process do not
-// allow one; Status has the reason. The kernel then answers for every address on the interface.
-// A dead owner loses the VIPs when their lease ends: it is 2 s, and renewed every 500 ms. A
-// process that is stopped cannot lose them earlier. If a process wakes up after its lease has
-// ended, it does not take the addresses back, but reports [Expired]. In ModeKeeper the lease only
-// cleans up after a crash: it is 60 s, and renewed every 10 s. A group with one family in each
-// mode has the short lease. Config.LeaseLimit cleans up sooner, and tolerates the same pauses.
+// [ModeLease] applies without a Muter, or if the kernel or the rights of this process do not allow muting; Status has
+// the reason. The kernel then answers for every address on the interface. A dead owner loses the VIPs when their lease
+// ends: it is 2 s, and renewed every 500 ms. A process that is stopped cannot lose them earlier. If a process wakes up
+// after its lease has ended, it does not take the addresses back, but reports [Expired]. In ModeKeeper the lease only
+// cleans up after a crash: it is 60 s, and renewed every 10 s. A group with one family in each mode has the short
+// lease. Config.LeaseLimit shortens the long lease, so that the cleanup comes sooner; a process that was only paused
+// puts the addresses back if it wakes within 60 s of the last renewal.
 //
-// While [Claimer.Run] runs, the Muter tries a refused table again, after pauses of 0.1 s to a minute. When
-// that succeeds, the family changes from ModeLease to ModeKeeper.
+// While [Claimer.Run] runs, the Muter tries again to install an nftables table that the kernel has refused, after
+// pauses of 0.1 s to a minute. When that succeeds, the family changes from ModeLease to ModeKeeper.
 //
 // [ModeHook] must be chosen: Config.Mover lets another system, such as a cloud's API, route the
 // addresses to this node. Nothing is sent on the segment. The kernel is muted if possible, and
@@ -96,14 +97,16 @@
 //
 // # Limits
 //
-//   - If a process is paused in the microseconds between the gate and the write, it sends that one
-//     frame when it wakes up.
+//   - If a process is paused in the microseconds between checking the gate and writing a frame, it
+//     sends that one frame when it wakes up.
 //   - In ModeLease, the monotonic clock stands still while the machine is suspended, so the lease
 //     still looks valid when it wakes up.
-//   - A host that neither this node nor its kernel knows cannot be asked with a VIP as sender.
+//   - After a Claim, hosts that ignore announcements are corrected by a request with the VIP as the
+//     sender. A host that neither this node nor its kernel knows gets no such request.
 //   - If a network card filters multicast, a backup does not see IPv6 requests for the VIP.
-//   - If something removes a table without an owner, the kernel answers for some milliseconds;
-//     Status says so. Only tables with an owner keep two processes on one node apart.
+//   - Before Linux 5.12, the Muter's nftables tables have no owner. If something removes such a table,
+//     the kernel answers for some milliseconds; Status says so. Only tables with an owner keep two
+//     processes on one node from using the same group.
 //   - Only Ethernet is supported.
 //
 // # Goroutines, locks and namespaces
@@ -120,14 +123,12 @@ package vip
 
 // The rest of this file is for those who change the package.
 //
-// The Muter's nftables tables (arp and ip6, named tandem_GROUP; their rules are explained at
-// arpRules and ndpRules) drop the kernel's answers for a VIP. If the kernel asks with a VIP as
-// the sender, they replace it by the node's own address. They only filter output: the kernel may
-// learn from what it receives, which saves a request before its first packet to a new client.
-// From Linux 5.12 on the tables have an owner, so no other process and no 'nft flush ruleset' can
-// unmute, and they persist after a crash, so that the next run takes them over. On older
-// kernels they have no owner. They persist as well, and if something removes them, they are back
-// within milliseconds.
+// The Muter's nftables tables (arp and ip6, named tandem_GROUP; their rules are explained at arpRules and ndpRules)
+// drop the kernel's answers for a VIP. If the kernel sends a request with a VIP as the sender, the rules replace the
+// VIP by the node's own address. The tables only filter output: the kernel may learn from what it receives, which saves
+// a request before its first packet to a new client. From Linux 5.12 on the tables have an owner, so no other process
+// and no 'nft flush ruleset' can unmute, and they persist after a crash, so that the next run takes them over. On older
+// kernels they have no owner. They persist as well, and if something removes them, they are back within milliseconds.
 //
 // Frames go over packet sockets. A separate goroutine reads them and answers requests (RFC 826;
 // RFC 4861, 7.2.4), at most 5000 per second and 1000 per sender. It never waits for netlink. An
@@ -141,10 +142,9 @@ package vip
 // host that answers learns the sender. Every frame that speaks for a VIP must pass Config.Gate
 // immediately before it is sent. A [Budget] limits all frames but the answers.
 //
-// Netlink events are only hints. After each event, and every half second, the Claimer reads the
-// state of the interface and compares. So lost events, late events, and events about its own
-// changes do no harm. [Link] has no Renew, since the kernel has one request for both: it adds an
-// address that is missing, and extends one that is there.
+// Netlink events are only hints. After each event, and every half second, the Claimer reads the state of the interface
+// and compares. So lost events, late events, and events about its own changes do no harm. [Link] has no Renew method,
+// since one netlink request both adds an address that is missing and extends the lease of an address that is there.
 //
 // Times are from the monotonic clock, which the kernel also uses for leases. The Gate uses
 // CLOCK_BOOTTIME, which also counts while the machine is suspended.

@@ -45,7 +45,7 @@ func interfaces() ([]candidate, error) {
 	return all, err
 }
 
-// choose is Find without the system.
+// choose selects the interface for Find from a given list. It makes no system calls.
 func choose(all []candidate, addr netip.Addr, name string) (Interface, error) {
 	var best candidate
 	var own netip.Prefix
@@ -90,10 +90,11 @@ func (c candidate) ownAddr(addr netip.Addr, any bool) (netip.Prefix, error) {
 		case p.Contains(addr):
 			return p, nil
 		case p.Addr().Is4() == addr.Is4() && (!other.IsValid() || other.IsSingleIP()):
-			other = p // better than one with a full-length prefix, which may be another VIP
+			other = p // this replaces a /32 or /128 address, which may be another VIP
 		}
 	}
-	if itself.IsValid() && (!any || !other.IsValid() || other.IsSingleIP()) {
+	hasAlternative := any && other.IsValid() && !other.IsSingleIP()
+	if itself.IsValid() && !hasAlternative {
 		return netip.Prefix{}, fmt.Errorf("%s has %s: %w", c.Name, itself, errIsOwn)
 	}
 	if any && other.IsValid() {
@@ -102,7 +103,7 @@ func (c candidate) ownAddr(addr netip.Addr, any bool) (netip.Prefix, error) {
 	return netip.Prefix{}, errors.New("not in the subnet")
 }
 
-// unusable returns why the interface cannot hold a VIP, or nothing.
+// unusable returns why the interface cannot hold a VIP, or "" if it can.
 func (c candidate) unusable() string {
 	switch {
 	case c.Flags&net.FlagLoopback != 0:

@@ -17,7 +17,7 @@ func openIPv6Settings() ipv6Settings {
 	return ipv6Settings{dir}
 }
 
-// forwards reports whether an interface forwards IPv6 packets now. The second setting exists from Linux 6.17.
+// forwards reports whether an interface forwards IPv6 packets now. The setting force_forwarding exists from Linux 6.17.
 func (s ipv6Settings) forwards(device string) bool {
 	if s.dir == nil {
 		return false

@@ -29,8 +29,8 @@ func arpRequest(mac net.HardwareAddr, sender, target netip.Addr) ([]byte, error)
 	return arpFrame(arp.OperationRequest, mac, sender, ethernet.Broadcast, make(net.HardwareAddr, 6), target)
 }
 
-// arpRequestTo builds a request to one station, with a VIP as the sender. If the station's
-// hardware address is not known, the request goes to all.
+// arpRequestTo builds a request to one station, with a VIP as the sender. If the station's hardware address is not
+// known, the request is broadcast.
 func arpRequestTo(mac net.HardwareAddr, vip netip.Addr, s Station) ([]byte, error) {
 	if !isStation(s.MAC[:]) {
 		return arpRequest(mac, vip, s.Addr)
@@ -67,9 +67,12 @@ func decodeARP(b []byte) (Frame, bool) {
 		return Frame{}, false
 	}
 	var p arp.Packet
-	if p.UnmarshalBinary(eth.Payload) != nil ||
-		p.HardwareType != 1 || p.ProtocolType != uint16(ethernet.EtherTypeIPv4) ||
-		p.HardwareAddrLength != 6 || p.IPLength != 4 || !isStation(p.SenderHardwareAddr) {
+	if p.UnmarshalBinary(eth.Payload) != nil {
+		return Frame{}, false
+	}
+	forEthernet := p.HardwareType == 1 && p.HardwareAddrLength == 6
+	forIPv4 := p.ProtocolType == uint16(ethernet.EtherTypeIPv4) && p.IPLength == 4
+	if !forEthernet || !forIPv4 || !isStation(p.SenderHardwareAddr) {
 		return Frame{}, false
 	}
 	f := Frame{Source: eth.Source, MAC: p.SenderHardwareAddr}
@@ -87,8 +90,8 @@ func decodeARP(b []byte) (Frame, bool) {
 	return f, true
 }
 
-// isStation reports whether mac can be the address of one station: neither all
-// zeros nor a group.
+// isStation reports whether mac can be the address of one station: neither all zeros nor a multicast or broadcast
+// address.
 func isStation(mac net.HardwareAddr) bool {
 	return len(mac) == 6 && mac[0]&1 == 0 && [6]byte(mac) != [6]byte{}
 }
@@ -136,8 +139,8 @@ func naReply(mac net.HardwareAddr, q Frame, router bool) []byte {
 	return ndpFrame(mac, q.MAC, q.Target, q.Owner, naBody(mac, flagSolicited|flagOverride, q.Target, router))
 }
 
-// naBody builds an advertisement. A router must say that it is one, or the receivers drop their default routes through
-// addr (RFC 4861, 7.2.5).
+// naBody builds an advertisement. A host that forwards packets must set the router flag, or the receivers drop their
+// default routes through addr (RFC 4861, 7.2.5).
 func naBody(mac net.HardwareAddr, flags byte, addr netip.Addr, router bool) []byte {
 	if router {
 		flags |= flagRouter
@@ -155,8 +158,8 @@ func nsRequest(mac net.HardwareAddr, own, addr netip.Addr) []byte {
 	return ndpFrame(mac, multicastMAC(group), own, group, nsBody(mac, addr))
 }
 
-// nsRequestTo does the same for IPv6. RFC 4861, 7.2.3: the receiver of a solicitation takes the
-// sender's hardware address from it.
+// nsRequestTo builds a solicitation to one station, with a VIP as the sender. If the station's hardware address is not
+// known, the solicitation is multicast. The receiver learns the VIP's hardware address from it (RFC 4861, 7.2.3).
 func nsRequestTo(mac net.HardwareAddr, vip netip.Addr, s Station) []byte {
 	if !isStation(s.MAC[:]) {
 		return nsRequest(mac, vip, s.Addr)
@@ -190,7 +193,7 @@ func solicitedNode(addr netip.Addr) netip.Addr {
 	return netip.AddrFrom16(group)
 }
 
-// multicastMAC returns where a multicast packet goes, RFC 2464, 7.
+// multicastMAC returns the Ethernet address of an IPv6 multicast group, RFC 2464, 7.
 func multicastMAC(group netip.Addr) net.HardwareAddr {
 	d := group.As16()
 	return net.HardwareAddr{0x33, 0x33, d[12], d[13], d[14], d[15]}
@@ -213,8 +216,8 @@ func ndpFrame(mac, to net.HardwareAddr, src, dst netip.Addr, body []byte) []byte
 	return b
 }
 
-// checksum computes ICMPv6's over an IPv6 packet, RFC 4443, 2.3. It is zero over a
-// packet that carries the right one.
+// checksum computes the ICMPv6 checksum of an IPv6 packet, RFC 4443, 2.3. The result is zero if the packet already
+// contains the correct checksum.
 func checksum(ip6 []byte) uint16 {
 	body := ip6[ip6Len:]
 	sum := uint32(len(body)) + protoICMPv6
@@ -236,12 +239,17 @@ func checksum(ip6 []byte) uint16 {
 // decodeNDP reads an Ethernet frame that carries a valid neighbour solicitation or
 // advertisement (RFC 4861, 7.1); false means that it is something else.
 func decodeNDP(b []byte) (Frame, bool) {
-	if len(b) < optOff || binary.BigEndian.Uint16(b[12:]) != etherTypeIPv6 ||
-		b[ethLen]>>4 != 6 || b[ethLen+6] != protoICMPv6 || b[ethLen+7] != ndpHopLimit {
+	if len(b) < optOff {
+		return Frame{}, false
+	}
+	isIPv6 := binary.BigEndian.Uint16(b[12:]) == etherTypeIPv6 && b[ethLen]>>4 == 6
+	nextHeader, hopLimit := b[ethLen+6], b[ethLen+7]
+	if !isIPv6 || nextHeader != protoICMPv6 || hopLimit != ndpHopLimit {
 		return Frame{}, false
 	}
 	end := icmpOff + int(binary.BigEndian.Uint16(b[ethLen+4:]))
-	if end < optOff || end > len(b) || checksum(b[ethLen:end]) != 0 || b[icmpOff+1] != 0 {
+	lengthFits, icmpCode := end >= optOff && end <= len(b), b[icmpOff+1]
+	if !lengthFits || checksum(b[ethLen:end]) != 0 || icmpCode != 0 {
 		return Frame{}, false
 	}
 	src := netip.AddrFrom16([16]byte(b[ethLen+8:]))
@@ -274,8 +282,8 @@ func decodeNDP(b []byte) (Frame, bool) {
 	return f, isStation(mac)
 }
 
-// ndpLinkAddr finds the link-layer address option of that type: nil when there is
-// none, false when the options are malformed.
+// ndpLinkAddr returns the address in the link-layer address option of type want, or nil if there is no such option. It
+// returns false if the options are malformed.
 func ndpLinkAddr(opts []byte, want byte) (net.HardwareAddr, bool) {
 	for len(opts) > 0 {
 		if len(opts) < 8 || opts[1] == 0 || len(opts) < int(opts[1])*8 {

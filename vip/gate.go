@@ -8,9 +8,9 @@ import (
 // Gate decides, immediately before each frame is sent, whether this node may still speak for its
 // addresses. Use its Allow as [Config.Gate].
 //
-// It is closed until the first Stamp. Call Stamp in each round of the election's loop, after that
-// has read all adverts from other nodes. So after a pause of the process or the machine, this node
-// answers and announces nothing until its loop knows what happened meanwhile.
+// It is closed until the first Stamp. Call Stamp in each round of the election's loop, after the loop has read all
+// adverts from other nodes. So after a pause of the process or the machine, this node answers and announces nothing
+// until its loop knows what happened meanwhile.
 //
 // All methods may be called from any goroutine and never block.
 type Gate struct {
@@ -27,7 +27,7 @@ type Gate struct {
 type GateRefusals struct {
 	Stale uint64 // the stamp was older than the limit
 	Shut  uint64 // Shut was called
-	Late  uint64 // what was to be answered had waited too long
+	Late  uint64 // the frame to be answered was older than maxAge
 }
 
 // refusal is why a write is refused.
@@ -41,9 +41,10 @@ const (
 	refusals
 )
 
-// NewGate returns a closed Gate. limit is how old the stamp may be. Choose half the time after which a peer takes over,
-// but more than a goroutine waits on a busy machine. maxAge is how old a frame may be that is to be answered, counted
-// from its arrival in the kernel; one advert interval suits. Each is at least a millisecond.
+// NewGate returns a closed Gate. limit is how long the gate stays open after a Stamp. Choose half the time after which
+// a peer takes over, but more than the scheduling delay of a goroutine on a busy machine. maxAge is the age beyond
+// which a frame is no longer answered, counted from its arrival in the kernel; one advert interval is a good value.
+// Both are raised to at least a millisecond.
 func NewGate(limit, maxAge time.Duration) *Gate {
 	return &Gate{limit: max(limit, time.Millisecond), maxAge: max(maxAge, time.Millisecond), clock: bootClock}
 }
@@ -57,8 +58,8 @@ func (g *Gate) Shut() { g.shut.Store(true) }
 // Open undoes Shut. The gate still needs a fresh stamp.
 func (g *Gate) Open() { g.shut.Store(false) }
 
-// Allow reports whether a frame may be sent now, and counts it if not. triggered is when
-// the kernel received the frame that caused the write, zero when a schedule did.
+// Allow reports whether a frame may be sent now, and counts the refusal if not. triggered is when the kernel received
+// the frame that caused the write, or zero if no received frame caused it.
 func (g *Gate) Allow(triggered time.Time) bool {
 	stamp := time.Duration(g.stamp.Load())
 	var age time.Duration
@@ -72,7 +73,7 @@ func (g *Gate) Allow(triggered time.Time) bool {
 	return why == allowed
 }
 
-// checkAllowed is Allow without clocks. It is pure.
+// checkAllowed makes the decision of Allow. It reads no clock and changes nothing.
 func checkAllowed(shut, stamped bool, stampAge, limit, frameAge, maxAge time.Duration) refusal {
 	switch {
 	case shut:

@@ -18,9 +18,9 @@ import (
 
 // Hosts lists the other hosts on an interface's segment, of both families, as the kernel knows them.
 type Hosts struct {
-	Gateways   []netip.Addr // next hops of the best default route of each family by this interface
-	Answered   []netip.Addr // the kernel knows their hardware addresses, or did
-	Unanswered []netip.Addr // they have recently not answered the kernel
+	Gateways   []netip.Addr // for each family, the next hops of the best default route through this interface
+	Answered   []netip.Addr // hosts whose hardware address is in the kernel's neighbour table, even if stale
+	Unanswered []netip.Addr // hosts that have not answered the kernel's latest ARP or NDP request
 }
 
 // SegmentHosts reads the kernel's neighbours and default routes of an interface, in the network
@@ -51,12 +51,12 @@ func SegmentHosts(ifi Interface) (Hosts, error) {
 	return h, nil
 }
 
-// ReleaseAll removes what a Tandem that no longer runs left in the network namespace of the calling
-// thread: its nftables tables, so that the kernel answers for the addresses again, and those of the
-// given addresses that a Claimer has added, which have a lease. If there are such tables, it also
-// removes a Claimer's other addresses, which would otherwise have two owners. It continues after an error,
-// returns a line for each thing that it did, and can be repeated. A table that belongs to a running
-// process stays, and is an error.
+// ReleaseAll removes what a Tandem that no longer runs left in the network namespace of the calling thread. It removes
+// Tandem's nftables tables, so that the kernel answers for the addresses again. It also removes those of the given
+// addresses that a Claimer has added, which it recognises by their lease. If it finds such tables, it removes every
+// other address that a Claimer has added too, since the kernel would otherwise answer for VIPs that another node holds.
+// It continues after an error, returns a line for each thing that it did, and can be repeated. A table that belongs to
+// a running process stays, and is an error.
 func ReleaseAll(ctx context.Context, vips ...netip.Addr) (did []string, err error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -69,10 +69,13 @@ func ReleaseAll(ctx context.Context, vips ...netip.Addr) (did []string, err erro
 	}
 	tables = slices.DeleteFunc(tables, func(t nft.Table) bool { return !strings.HasPrefix(t.Name, tablePrefix) })
 	running := slices.ContainsFunc(tables, func(t nft.Table) bool { return t.Owner != 0 })
-	if running && len(vips) == 0 { // its other tables would go, and its addresses could not be found later
+	// Stop here if a Tandem still runs. Going on would remove its tables that have no owner, and a later call looks for
+	// leftover addresses only if it finds tables.
+	if running && len(vips) == 0 {
 		return nil, fmt.Errorf("vip: release: nftables: %w; stop tandem first", nft.ErrOwned)
 	}
-	did, addrsErr := removeLeased(vips, len(tables) > 0 && !running) // while the kernel is still silent about them
+	// Remove the addresses before the tables, so that the kernel never answers for them.
+	did, addrsErr := removeLeased(vips, len(tables) > 0 && !running)
 	removed, removeErr := removeTables(conn, tables)
 	if err := errors.Join(tablesErr, addrsErr, removeErr); err != nil {
 		return append(did, removed...), fmt.Errorf("vip: release: %w", err)
@@ -98,7 +101,7 @@ func removeTables(conn *nft.Conn, tables []nft.Table) (did []string, err error) 
 // bootClock is CLOCK_BOOTTIME: monotonic, and counts the time the machine was suspended.
 func bootClock() time.Duration {
 	var ts unix.Timespec
-	// Raw, since it is read often: an ordinary system call wakes the runtime's monitor thread.
+	// The clock is read often, so this is a raw system call: an ordinary one wakes the Go runtime's monitor thread.
 	if _, _, errno := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0); errno != 0 {
 		panic("vip: CLOCK_BOOTTIME: " + errno.Error()) // Linux has it since 2.6.39
 	}
@@ -107,7 +110,7 @@ func bootClock() time.Duration {
 
 // KnownMACs returns the hardware addresses that the kernel has for the hosts of a segment. It sends nothing.
 func KnownMACs(ifi Interface) map[netip.Addr]net.HardwareAddr {
-	neighbours, _ := hostnet.Neighbours(ifi.Index) // after an error, fewer are known
+	neighbours, _ := hostnet.Neighbours(ifi.Index) // an error only makes the result incomplete
 	macs := make(map[netip.Addr]net.HardwareAddr)
 	for _, n := range neighbours {
 		if isStation(n.MAC) {

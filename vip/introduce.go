@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// After a power loss the neighbours' caches still contain the dead node. Announcements correct most
-// of them, but some hosts and routers ignore messages that they did not ask for. They cannot ignore
-// a request, since they need the sender's hardware address to answer it. So a new owner sends a
-// request to each station that it knows, with the VIPs as the sender.
+// After a power loss the neighbours' caches still contain the dead node. Announcements correct most of them, but some
+// hosts and routers ignore messages that they did not ask for. They cannot ignore a request, since they need the
+// sender's hardware address to answer it. So a new owner sends a request to each station that it knows, with the VIPs
+// as the sender. This is called introducing the addresses.
 
-// Additional abilities of the kernel's wire and link.
+// Optional interfaces of a Wire and a Link. kernelWire and kernelLink implement them.
 type (
 	// introducer asks a station for its hardware address, with a VIP as the sender.
 	introducer interface {
@@ -26,12 +26,12 @@ type (
 	}
 )
 
-// introduction is a series of such requests that is under way.
+// introduction is the progress of the requests that tell the neighbours about the VIPs after a claim.
 type introduction struct {
-	at    time.Time // when to go on; zero: it is done
+	at    time.Time // when to send the next batch; zero if no introduction is under way
 	began time.Time
 	round int
-	left  []introRequest // of this round
+	left  []introRequest // the requests of this round that are not sent yet
 }
 
 type introRequest struct {
@@ -51,7 +51,8 @@ func (k *runner) introduce(ctx context.Context) error {
 	}
 	return k.exclusive(ctx, func() error {
 		wire, ok := k.wire.(introducer)
-		if !ok || k.cfg.Mover != nil || !k.announces(now) || now.Sub(i.began) > introduceFor {
+		canIntroduce := ok && k.cfg.Mover == nil && k.announces(now)
+		if !canIntroduce || now.Sub(i.began) > introduceFor {
 			*i = introduction{}
 			return nil
 		}
@@ -96,8 +97,9 @@ func (c *Claimer) introductionDue() bool {
 	return asked
 }
 
-// introRequests lists the requests: first to the gateways, then to the stations that were heard last, then to those
-// that the kernel knows, at most maxStations of each. The second round leaves out those that have answered since then.
+// introRequests lists the requests of one round: first to the gateways, then to the stations that this node has heard,
+// the latest first, then to those in the kernel's neighbour table. Each of the last two sources gives at most
+// maxStations. The second round leaves out the stations that have answered since the given time.
 func (k *runner) introRequests(ctx context.Context, since time.Time) (all []introRequest) {
 	stations := k.stations.heard(nil, time.Time{})
 	if n, ok := k.link.(neighbourhood); ok {
@@ -106,7 +108,7 @@ func (k *runner) introRequests(ctx context.Context, since time.Time) (all []intr
 		stations = append(stations, more[:min(len(more), maxStations)]...)
 	}
 	k.mu.Lock()
-	for _, a := range k.gateways { // in case they are not among those
+	for _, a := range k.gateways { // a gateway may be missing from both lists above
 		stations = append(stations, Station{Addr: a})
 	}
 	k.mu.Unlock()
@@ -117,7 +119,8 @@ func (k *runner) introRequests(ctx context.Context, since time.Time) (all []intr
 	asked, free := make(map[netip.Addr]bool), k.free()
 	for _, s := range stations {
 		has := func(a Station) bool { return a.MAC == s.MAC || a.Addr == s.Addr }
-		if !s.Addr.IsValid() || asked[s.Addr] || slices.Contains(k.cfg.Addrs, s.Addr) || slices.ContainsFunc(answered, has) {
+		hasOwnAddr := s.Addr.IsValid() && !slices.Contains(k.cfg.Addrs, s.Addr)
+		if !hasOwnAddr || asked[s.Addr] || slices.ContainsFunc(answered, has) {
 			continue
 		}
 		asked[s.Addr] = true

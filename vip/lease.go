@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// What a Claimer holds, and until when. The lease is counted from before the request for its
-// renewal, so this node never thinks that it lasts longer than the kernel does.
+// This file tracks what a Claimer holds, and until when. A lease is counted from just before the netlink request that
+// renews it, so this node never expects the lease to end later than the kernel does.
 
-// becomeHeld notes that the kernel has confirmed the whole group, by a request of that time, and
-// that each address was announced once.
+// becomeHeld notes that the kernel has accepted the whole group, and that each address was announced once. asked is
+// when the kernel was asked to add the addresses.
 func (c *Claimer) becomeHeld(asked time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := time.Now() // what others said before our announcement is no conflict
+	now := time.Now() // handleClaim ignores other hosts' claims from before Since, which predate our announcement
 	if !c.st.Held {
 		c.st.Held, c.st.Since = true, now
 	}
@@ -26,7 +26,8 @@ func (c *Claimer) becomeHeld(asked time.Time) {
 	c.wakeRun()
 }
 
-// becomeAdopted does the same without announcements. If the kernel is mute, the group starts muted.
+// becomeAdopted notes that the addresses of an earlier run are held now. Unlike becomeHeld, it starts no announcements.
+// If the kernel is mute, the group starts muted.
 func (c *Claimer) becomeAdopted(asked time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,13 +68,14 @@ func (c *Claimer) becomeAnnouncing() {
 	c.wakeRun()
 }
 
-// awaitReply waits until an answer that is being sent is out. No answer follows it.
+// awaitReply waits until the listener has finished the answer that it may be sending. The caller has already marked the
+// group as idle or quiet, so no further answer follows.
 func (c *Claimer) awaitReply() {
 	c.sending <- struct{}{}
 	<-c.sending
 }
 
-// renewed notes the kernel's acknowledgement of a renewal asked for at that time.
+// renewed notes that the kernel has renewed the lease. asked is when the renewal was requested.
 func (c *Claimer) renewed(asked time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -152,14 +154,14 @@ func (c *Claimer) renewalLocked() time.Duration {
 	return min(c.leaseLocked()/renewals, reconcileInterval)
 }
 
-// renewalDue reports whether the next renewal is due before then.
+// renewalDue reports whether the next renewal is due before the given time.
 func (c *Claimer) renewalDue(then time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return then.After(c.st.Renewed.Add(c.renewalLocked()))
 }
 
-// announcesSince returns whether the group is held and spoken for, and since when it is held.
+// announcesSince returns since when the group is held, and whether it is held and not muted.
 func (c *Claimer) announcesSince() (time.Time, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -193,7 +195,7 @@ func (c *Claimer) restore(ctx context.Context, now time.Time) {
 	}
 }
 
-// restartSchedule restarts the announcements; the caller sends the first one now.
+// restartSchedule restarts the schedule of announcements. The caller must send the first announcement now.
 func (c *Claimer) restartSchedule(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -201,7 +203,7 @@ func (c *Claimer) restartSchedule(now time.Time) {
 	c.wakeRun()
 }
 
-// postponeAnnouncements restarts the schedule at that time.
+// postponeAnnouncements restarts the schedule, so that the next announcement is due at the given time.
 func (c *Claimer) postponeAnnouncements(at time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -222,8 +224,8 @@ func (c *Claimer) announceDue(now time.Time) bool {
 	return true
 }
 
-// nextDue returns when Run must do something next: at the first of these times that is not
-// zero, or at the next announcement.
+// nextDue returns when Run must wake up next: the earliest of the given times and the next announcement. Zero times are
+// ignored.
 func (c *Claimer) nextDue(others ...time.Time) (next time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

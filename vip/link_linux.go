@@ -22,7 +22,7 @@ import (
 // kernelLink is the interface as netlink shows it.
 type kernelLink struct {
 	ifi     Interface
-	index   atomic.Int64 // of the interface now; it changes when the interface is created again
+	index   atomic.Int64 // the interface's present index; it changes when the interface is created again
 	forms   atomic.Pointer[map[netip.Addr]Form]
 	handle  *netlink.Handle   // for requests
 	changes *nl.NetlinkSocket // for notifications; open from the start so that none is missed
@@ -30,8 +30,8 @@ type kernelLink struct {
 	watched atomic.Bool
 	known   stateCache
 
-	// mu is held for reading by requests, and for ever by Close. Without it, the library's handle
-	// would open a new socket after its Close, in whatever namespace the thread is in.
+	// mu guards closed. Requests hold it for reading, so Close waits for them, and no request starts afterwards.
+	// Otherwise the netlink library's closed handle would open a new socket, in whatever namespace the thread is in.
 	mu     sync.RWMutex
 	closed bool
 }
@@ -77,18 +77,18 @@ func (l *kernelLink) State(ctx context.Context) (LinkState, error) {
 	return l.known.get(time.Now(), l.carrier, l.read)
 }
 
-// stateCache is what was last read of the interface. Reading everything takes half a millisecond, and
-// the kernel reports changes. Only a flapping carrier is reported too late, so the carrier is asked
-// for each time, which is cheap.
+// stateCache caches the state of the interface. Reading the whole state takes half a millisecond, and the kernel
+// reports changes, so the state can be reused until a change. But the kernel reports a flapping carrier too late, so
+// get asks for the carrier each time, which is cheap.
 type stateCache struct {
-	changed atomic.Bool // the kernel has reported a change since then, or this process has made one
+	changed atomic.Bool // the kernel has reported a change since the last reading, or this process has made one
 
 	mu    sync.Mutex // protects what follows
 	state LinkState
 	until time.Time // after this time the interface is read again, even without a change; zero: nothing is known
 }
 
-// readInterval is how long a reading is used.
+// readInterval is the longest time for which stateCache reuses a state.
 const readInterval = 5 * time.Second
 
 func (r *stateCache) get(now time.Time, carrier func() (up, ok bool), read func() (LinkState, error)) (LinkState, error) {
@@ -116,9 +116,9 @@ func (l *kernelLink) carrier() (up, ok bool) {
 		_    [16]byte // the rest of struct ifreq
 	}{data: unsafe.Pointer(&link)}
 	copy(request.name[:unix.IFNAMSIZ-1], l.ifi.Name)
-	// The kernel makes this call wait while another process changes interfaces. A raw system call
-	// would meanwhile keep one of the runtime's places for running threads. Then no garbage could be
-	// collected, and the adverts would stop.
+	// The kernel makes this call wait while another process changes interfaces. A raw system call would meanwhile keep
+	// its P (scheduler slot) in the Go runtime. The garbage collector would wait for that P with all other goroutines
+	// stopped, including the one that sends adverts.
 	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(l.changes.GetFd()), unix.SIOCETHTOOL, uintptr(unsafe.Pointer(&request)))
 	return link.up != 0, errno == 0
 }
@@ -176,7 +176,7 @@ func (l *kernelLink) renamed() bool {
 		if ip, ok := netip.AddrFromSlice(a.IP); !ok || ip.Unmap() != l.ifi.Addr.Addr() {
 			return false
 		}
-		dev, err := l.handle.LinkByIndex(a.LinkIndex) // it may be ours, made again a moment ago
+		dev, err := l.handle.LinkByIndex(a.LinkIndex) // this may be our own interface, created again a moment ago
 		return err == nil && dev.Attrs().Name != l.ifi.Name
 	})
 }
@@ -213,8 +213,8 @@ func leaseOf(validLft int) time.Duration {
 // infinityLifeTime is INFINITY_LIFE_TIME of the kernel's addrconf.h.
 const infinityLifeTime = 1<<32 - 1
 
-// hasCarrier asks for both flags: IFF_LOWER_UP alone stays set for a moment when
-// the interface is taken down.
+// hasCarrier requires both IFF_UP and IFF_LOWER_UP: IFF_LOWER_UP alone stays set for a moment when the interface is
+// taken down.
 func hasCarrier(flags uint32) bool {
 	const both = unix.IFF_UP | unix.IFF_LOWER_UP
 	return flags&both == both
@@ -250,9 +250,9 @@ const (
 	awaitTimeout = 100 * time.Millisecond
 )
 
-// Await implements awaiter. The kernel leaves the local route of a new IPv6 address to one of its threads, even without
-// duplicate address detection. That thread may wait for milliseconds, not least behind a caller with real-time priority.
-// Packets to the address are dropped until it has run.
+// Await implements awaiter. The kernel adds the local route of a new IPv6 address later, in one of its own threads,
+// even without duplicate address detection. That thread may wait for milliseconds, especially if the caller has
+// real-time priority. Packets to the address are dropped until the route is there.
 func (l *kernelLink) Await(ctx context.Context, addrs []netip.Addr) {
 	end := time.Now().Add(awaitTimeout)
 	for _, addr := range addrs {
@@ -262,7 +262,7 @@ func (l *kernelLink) Await(ctx context.Context, addrs []netip.Addr) {
 	}
 }
 
-// lacksLocalRoute reports false if it cannot tell.
+// lacksLocalRoute reports whether the kernel has no local route for addr yet. It reports false if it cannot tell.
 func (l *kernelLink) lacksLocalRoute(ctx context.Context, addr netip.Addr) bool {
 	if l.use(ctx) != nil {
 		return false
@@ -278,9 +278,9 @@ func (l *kernelLink) lacksLocalRoute(ctx context.Context, addr netip.Addr) bool 
 // SetLabels implements labeller.
 func (l *kernelLink) SetLabels(forms map[netip.Addr]Form) { l.forms.Store(&forms) }
 
-// Check implements checker. It sends requests that cannot succeed, but that the kernel would refuse
-// earlier, for another reason, if this process lacked the right: to delete an IPv4 address that no
-// interface has, and to add IPv6's loopback address to the interface.
+// Check implements checker. It sends a request that can never succeed: to delete an IPv4 address that no interface has,
+// or to add IPv6's loopback address to the interface. EADDRNOTAVAIL is the good result, since the kernel would have
+// returned another error first if this process lacked the right or IPv6 were switched off.
 func (l *kernelLink) Check(ctx context.Context, addr netip.Addr) error {
 	if err := l.use(ctx); err != nil {
 		return err
@@ -328,7 +328,7 @@ func (l *kernelLink) Del(ctx context.Context, addr netip.Prefix) error {
 	defer l.known.changed.Store(true)
 	err := l.handle.AddrDel(l.device(), kernelAddr(addr))
 	if errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.ENODEV) {
-		return nil // it is not there, as intended
+		return nil // the address is already gone
 	}
 	return l.wrap("deleting "+addr.String(), err)
 }
@@ -392,7 +392,8 @@ func (l *kernelLink) translate(msgs []syscall.NetlinkMessage) []LinkEvent {
 				continue
 			}
 			info := nl.DeserializeIfInfomsg(m.Data)
-			// A port that leaves a bridge sends RTM_DELLINK of that family.
+			// Only AF_UNSPEC counts: a port that leaves a bridge causes an RTM_DELLINK of family AF_BRIDGE, although
+			// the interface still exists.
 			if info.Family != unix.AF_UNSPEC || int64(info.Index) != l.index.Load() && nameOf(m.Data) != l.ifi.Name {
 				continue
 			}
@@ -434,7 +435,8 @@ func (l *kernelLink) Close() error {
 	return nil
 }
 
-// use takes mu shared, unless the Link is closed or ctx has ended.
+// use locks mu for reading, and the caller must unlock it. If the Link is closed or ctx has ended, use returns an error
+// and holds no lock.
 func (l *kernelLink) use(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -474,9 +476,10 @@ func kernelAddr(p netip.Prefix) *netlink.Addr {
 	}}
 }
 
-// removeLeased removes those of the addresses that a Claimer has added from every interface in the
-// namespace of the calling thread. With all, it removes the others too that look like a Claimer's:
-// these have a lease and are deprecated. So are old addresses from IPv6 routers, but with a prefix.
+// removeLeased removes those of the addresses that a Claimer has added from every interface in the namespace of the
+// calling thread. If all is set, it also removes any other address that looks like a Claimer's, in that it has a lease
+// and is deprecated. Old addresses from IPv6 router advertisements look the same, so an IPv6 address must also be a
+// /128.
 func removeLeased(vips []netip.Addr, all bool) (did []string, err error) {
 	if len(vips) == 0 && !all {
 		return nil, nil

@@ -18,12 +18,12 @@ import (
 type listener struct {
 	*Claimer
 	limiter     limiter
-	claims      chan Frame // frames that claim our addresses, for keeping to judge
-	reannounced time.Time  // when a refusal last brought the announcements forward
+	claims      chan Frame // frames in which other hosts claim our addresses, for runner.handleClaim
+	reannounced time.Time  // when scheduleReannounce last restarted the announcements
 }
 
-// listen handles frames until ctx ends: it answers requests, remembers the stations, and passes
-// claims on.
+// listen handles frames until ctx ends: it answers requests, remembers the stations, and passes other hosts' claims of
+// our addresses to the runner.
 func (l *listener) listen(ctx context.Context) error {
 	close(l.listening)
 	heard := l.wire.Heard()
@@ -48,10 +48,12 @@ func (l *listener) handleFrame(ctx context.Context, f Frame) {
 	l.countMissed(f.Missed)
 	claims := slices.Contains(l.cfg.Addrs, f.Owner)
 	sender := f
-	if claims { // it does not say which address is the sender's own
+	if claims { // do not record a VIP as the sender's own address
 		sender.Owner = netip.Addr{}
 	}
-	if answer := f.Direct && !f.Target.IsValid(); !claims || !answer { // a fabric may answer in the name of a host that is gone
+	// A unicast answer for a VIP does not prove that its sender is alive: the switches may answer from their ARP cache
+	// in the name of a host that is gone (RFC 9161).
+	if answer := f.Direct && !f.Target.IsValid(); !claims || !answer {
 		l.stations.record(sender)
 	}
 	l.resolved(f)
@@ -101,9 +103,8 @@ func (l *listener) respond(ctx context.Context, question Frame) {
 	l.st.Answered++
 }
 
-// scheduleReannounce schedules an announcement after a request that the gate did not allow to answer, at most
-// once a second; the host would ask again only after a second. The announcement also needs an open
-// gate.
+// scheduleReannounce schedules an announcement after the gate has blocked the answer to a request, since the host would
+// ask again only after a second. It does so at most once a second. The announcement also needs an open gate.
 func (l *listener) scheduleReannounce(now time.Time) {
 	if now.Sub(l.reannounced) >= reannounceInterval {
 		l.reannounced = now
@@ -131,7 +132,7 @@ func (c *Claimer) Beat() time.Time {
 	return c.lastPong
 }
 
-// BeatAfter is Beat for a caller that needs no sign of life more recent than d: it asks only if the last one is older.
+// BeatAfter is like Beat, but wakes the answering goroutine only if its last sign of life is at least d old.
 func (c *Claimer) BeatAfter(d time.Duration) time.Time {
 	c.mu.Lock()
 	last := c.lastPong
@@ -145,21 +146,21 @@ func (c *Claimer) BeatAfter(d time.Duration) time.Time {
 // Stations counts the other hosts that were heard. Only ARP and NDP frames count.
 func (c *Claimer) Stations() Stations { return c.stations.count(time.Now()) }
 
-// SpokeTo appends to list the hosts that have sent a frame to this node alone since then, by the
-// kernel's clock, such as an answer to Solicit. So these hosts and this node hear each other.
+// SpokeTo appends to list the hosts that have sent a unicast frame to this node, such as an answer to Solicit, since
+// the given time. So these hosts and this node hear each other. A frame's time is when the kernel received it.
 func (c *Claimer) SpokeTo(list []Station, since time.Time) []Station {
 	return c.stations.direct(list, since)
 }
 
-// Heard appends to list the hosts that have sent any frame since then, by the kernel's clock,
-// the latest first. A host appears once for each of its addresses, with at most one of IPv4 and
-// one of IPv6, or once without an address if none is known.
+// Heard appends to list the hosts that have sent any ARP or NDP frame since the given time, the latest first. A frame's
+// time is when the kernel received it. A host appears once for each of its addresses, with at most one of IPv4 and one
+// of IPv6, or once without an address if none is known.
 func (c *Claimer) Heard(list []Station, since time.Time) []Station {
 	return c.stations.heard(list, since)
 }
 
-// HeardOther reports whether a host other than that one has sent a frame since then, by the
-// kernel's clock. With a nil address every host counts. It proves that this node receives.
+// HeardOther reports whether the kernel has received a frame since the given time from any host except the one whose
+// hardware address is than. If than is nil, every host counts. A true result proves that this node can receive.
 func (c *Claimer) HeardOther(than net.HardwareAddr, since time.Time) bool {
 	return c.stations.heardOther(than, since)
 }
@@ -173,10 +174,10 @@ const (
 	requesterSlots    = 256
 )
 
-// limiter limits the answers, in total and for each sender. Senders share a few slots, so a flood
-// of invented senders needs no more memory. Its zero value is ready. It is pure.
+// limiter limits the answers, in total and for each sender. Senders are hashed into a fixed number of counters, so a
+// flood of invented senders needs no more memory. Its zero value is ready. It reads no clock.
 type limiter struct {
-	start time.Time // of the second that counts now
+	start time.Time // when the current one-second window began
 	total int
 	of    [requesterSlots]int
 }
@@ -220,16 +221,16 @@ type stations struct {
 // stationRecord is what was last heard of one station.
 type stationRecord struct {
 	at     time.Time
-	direct time.Time  // the last frame for this node alone; zero: none
-	addr   netip.Addr // the owner that it named
+	direct time.Time  // when the last unicast frame to this node arrived; zero if none has
+	addr   netip.Addr // the Frame.Owner of that unicast frame
 
-	four, six netip.Addr // the last addresses that it named as its own in any frame
+	four, six netip.Addr // the last IPv4 and IPv6 addresses that the station named as its own, in any frame
 }
 
 // Station is another host on the segment.
 type Station struct {
 	MAC  [6]byte
-	Addr netip.Addr // what it last said it has; invalid: it said nothing
+	Addr netip.Addr // the IP address that the host last named as its own; invalid if it named none
 }
 
 func (s *stations) record(f Frame) {
@@ -253,7 +254,7 @@ func (s *stations) record(f Frame) {
 		last.direct, last.addr = f.At, f.Owner
 	}
 	switch {
-	case !f.Owner.IsValid() || !bytes.Equal(f.MAC, f.Source): // or it speaks for another station
+	case !f.Owner.IsValid() || !bytes.Equal(f.MAC, f.Source): // the frame names no address, or speaks for another station
 	case f.Owner.Is4():
 		last.four = f.Owner
 	default:
@@ -270,7 +271,7 @@ func (s *stations) heard(list []Station, since time.Time) []Station {
 	for _, mac := range macs {
 		last := s.seen[mac]
 		if last.at.Before(since) {
-			break // so are all that follow
+			break // the list is sorted, so all further stations are older too
 		}
 		if last.four.IsValid() {
 			list = append(list, Station{mac, last.four})
@@ -309,7 +310,9 @@ func (s *stations) count(now time.Time) (st Stations) {
 	defer s.mu.Unlock()
 	for _, last := range s.seen {
 		if now.Sub(last.at) > stationTTL {
-			continue // see introduce: its neighbour cache may still lead elsewhere
+			// The record does not count, but it is kept for introduce: the station may still have the MAC address of a
+			// former owner in its neighbour cache.
+			continue
 		}
 		st.Count++
 		if last.at.After(st.Newest) {

@@ -21,8 +21,8 @@ import (
 // tablePrefix begins the name of every nftables table of ours.
 const tablePrefix = "tandem_"
 
-// A dying process may still own its table: a child that it has forked keeps the socket open until
-// it executes its program.
+// Mute retries for ownerTimeout if another process owns the table. That process may already be dead: a child that it
+// has forked keeps the owning netlink socket open until the child calls exec.
 const (
 	ownerTimeout = 500 * time.Millisecond
 	ownerRetry   = 10 * time.Millisecond
@@ -41,13 +41,13 @@ type kernelMuter struct {
 	six     muteFamily
 	watch   *nft.Watcher // nil: nftables is not available
 	ran     atomic.Bool
-	recheck chan struct{} // a token: a table may be missing
+	recheck chan struct{} // tells restoreLoop that a table may be missing
 
 	mu     sync.Mutex // protects what follows; held across system calls
 	conn   *nft.Conn  // nil: nftables is not available
 	closed bool
-	wanted bool      // between Mute and Unmute
-	until  time.Time // see MuteUntil
+	wanted bool      // true between Mute and Unmute
+	until  time.Time // when the muting ends by itself; zero means never; see MuteUntil
 }
 
 var _ Muter = (*kernelMuter)(nil)
@@ -95,8 +95,9 @@ func newKernelMuter(ifi Interface, group string, addrs []netip.Addr) *kernelMute
 	return m
 }
 
-// tableName keeps lower-case letters, digits and underscores. If it changes or cuts the name, it
-// adds a hash of the whole name, so that two groups never share a table.
+// tableName returns the name of a group's nftables table. Of the group's name it keeps lower-case letters, digits and
+// underscores. If it changes or cuts the name, it adds a hash of the whole name, so that two groups never share a
+// table.
 func tableName(group string) string {
 	const most = 32
 	clean := strings.Map(func(r rune) rune {
@@ -160,7 +161,7 @@ func (m *kernelMuter) families() []*muteFamily { return []*muteFamily{&m.four, &
 // holds mu.
 func (m *kernelMuter) install(f *muteFamily) error {
 	if len(f.vips) == 0 {
-		return m.conn.Remove(f.family, m.table) // an earlier run may have had some
+		return m.conn.Remove(f.family, m.table) // an earlier run may have had VIPs of this family
 	}
 	protection, err := m.conn.Protection()
 	if err == nil {
@@ -202,9 +203,9 @@ func (m *kernelMuter) replace(f *muteFamily) error {
 	return err
 }
 
-// fill does the work of replace. It keeps an existing table and its chain, and replaces only the rules. A new chain would
-// come before the old one on their hook: a packet that passes the one before the commit and the other after it would meet
-// no rule. This was seen once in thousands of packets.
+// fill does the work of replace. It keeps an existing table and its chain, and replaces only the rules. A new chain
+// would come before the old chain on their hook. A packet that passes the still inactive new chain before the commit,
+// and the deleted old chain after the commit, would meet no rule. That was seen once in thousands of packets.
 func (m *kernelMuter) fill(f *muteFamily, exists bool) error {
 	commit := func(b *nft.Batch) error {
 		b.Keep(f.family, m.table, nil)
@@ -215,7 +216,7 @@ func (m *kernelMuter) fill(f *muteFamily, exists bool) error {
 		return m.commit(f, b)
 	}
 	err := commit(new(nft.Batch))
-	if err != nil && exists { // it is of another kind
+	if err != nil && exists { // the existing table cannot be reused, so delete it in the same transaction
 		b := new(nft.Batch)
 		b.Delete(f.family, m.table)
 		err = commit(b)
@@ -260,7 +261,7 @@ func (m *kernelMuter) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		err := m.watch.Run(ctx, func(_ nft.Family, table string) {
-			if table == m.table || table == "" { // news were lost
+			if table == m.table || table == "" { // "" means that notifications were lost
 				m.requestCheck()
 			}
 		})
@@ -275,7 +276,7 @@ func (m *kernelMuter) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// requestCheck makes mending check the tables.
+// requestCheck makes restoreLoop check the tables.
 func (m *kernelMuter) requestCheck() {
 	select {
 	case m.recheck <- struct{}{}:
@@ -318,7 +319,7 @@ func (m *kernelMuter) restore() bool {
 			continue
 		}
 		state := f.get()
-		state.InForce = state.Owned // by its twin
+		state.InForce = state.Owned // an owned table has a copy that is still in force; see nft.ByTwin
 		state.Restored++
 		f.set(state)
 		ok = m.install(f) == nil && ok
@@ -394,13 +395,12 @@ type muteFamily struct {
 	hook   uint32
 	vips   []mutedVIP
 	rules  func(b *nft.Batch, table string, vips []mutedVIP, noRewrite bool)
-	// noRewrite means that the kernel's requests with a VIP as the sender go out unchanged: since Linux
-	// 6.18.44 no user namespace may change packets. If they were dropped, the active balancer could
-	// not find its clients. From a muted node that drains, such a request may mislead a neighbour
-	// until the next announcement.
+	// noRewrite means that the kernel's requests with a VIP as the sender go out unchanged: since Linux 6.18.44 no user
+	// namespace may change packets. If these requests were dropped instead, the active balancer could not find its
+	// clients. From a muted node that drains, such a request may mislead a neighbour until the next announcement.
 	noRewrite bool
-	commit    func(*nft.Batch) error // nil but in tests: the connection's
-	muted     bool                   // it was in force once; the muter's mu protects it
+	commit    func(*nft.Batch) error // replaces the commit to the kernel; set only by tests
+	muted     bool                   // the table was installed at least once; kernelMuter.mu protects this field
 
 	mu    sync.Mutex // protects state; never held across system calls
 	state Muting
@@ -421,7 +421,7 @@ func (f *muteFamily) set(state Muting) {
 // mutedVIP is a VIP, and this node's own address on the VIP's interface.
 type mutedVIP struct {
 	addr netip.Addr
-	own  netip.Addr // invalid: it has none of that family
+	own  netip.Addr // invalid if this node has no address of the VIP's family
 }
 
 // chainOut is the only chain of both tables. It filters what the kernel sends, not what it
@@ -454,7 +454,7 @@ func arpRules(b *nft.Batch, table string, vips []mutedVIP, noRewrite bool) {
 	for _, v := range vips {
 		own := v.own
 		if !own.IsValid() {
-			own = netip.IPv4Unspecified() // as in a probe, which is answered as well
+			own = netip.IPv4Unspecified() // the request becomes an ARP probe, which hosts answer too
 		}
 		fromVIP := nft.Equal(nft.NetworkHeader, arpSenderIP, v.addr.AsSlice())
 		b.Rule(nft.ARP, table, chainOut, nft.Equal(nft.NetworkHeader, arpOperation, reply), fromVIP, nft.Drop)
@@ -473,7 +473,7 @@ const (
 	ndpTarget = 8
 )
 
-// ndpRules does the same for NDP, for the same reasons:
+// ndpRules keeps the kernel from answering NDP for the VIPs. The reasons for the rules are explained at arpRules:
 //
 //	table ip6 tandem_GROUP {
 //		chain output {

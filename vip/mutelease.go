@@ -2,8 +2,9 @@ package vip
 
 import "time"
 
-// The muting has a lease like the addresses, and always a longer one. So the kernel never answers for an address of a dead
-// process, and yet a program that comes later, such as keepalived, can use that address.
+// The muting of the kernel has a lease, which always ends later than the lease of the addresses. So the kernel never
+// answers for an address that a dead process left behind. And since the muting does end, a program that starts later,
+// such as keepalived, can use that address.
 
 // leasedMuter is a Muter whose effect can end by itself.
 type leasedMuter interface {
@@ -12,28 +13,29 @@ type leasedMuter interface {
 }
 
 const (
-	// muteMargin outlasts the kernel's delay in removing an address.
+	// muteMargin is how much longer than the addresses the muting lasts, at least. It covers the kernel's delay in
+	// removing an expired address.
 	muteMargin = 500 * time.Millisecond
-	// maxMuteRenewal keeps renewals rare. Each is a transaction of nftables, after which a program that is listing the
-	// ruleset begins again.
+	// maxMuteRenewal is the longest interval between renewals of the muting. Renewals should be rare: each is an
+	// nftables transaction, which forces any program that is listing the ruleset to start over.
 	maxMuteRenewal = 10 * time.Second
 )
 
-// muteLease belongs to the operation that uses link and wire.
+// muteLease tracks when the muting and the addresses expire. Use it only after Claimer.begin.
 type muteLease struct {
-	end      time.Time // as the Muter knows it
-	addrsEnd time.Time // by then the kernel removes every address that was added
+	end      time.Time // when the muting ends, as last passed to MuteUntil
+	addrsEnd time.Time // when the leases of all added addresses have ended
 }
 
-// cover notes that addresses are about to be added with a lease that ends then.
+// cover notes that addresses are about to be added with a lease that lasts until end.
 func (l *muteLease) cover(end time.Time) {
 	if end.After(l.addrsEnd) {
 		l.addrsEnd = end
 	}
 }
 
-// renewMuting makes the muting outlast the addresses that are there, and last at least until then. It shortens a muting
-// that lasts much longer, as after a drain. Call it only after begin.
+// renewMuting makes the muting outlast the addresses on the interface, and last at least until the given time. It
+// shortens a muting that lasts much longer, as after a drain. Call it only after begin.
 func (c *Claimer) renewMuting(until time.Time) {
 	muter, ok := c.cfg.Muter.(leasedMuter)
 	if !ok {
@@ -54,7 +56,7 @@ func (c *Claimer) renewMuting(until time.Time) {
 	}
 }
 
-// muteForGood takes the lease off the muting. Call it only after begin.
+// muteForGood makes the muting permanent, so that it no longer expires. Call it only after begin.
 func (c *Claimer) muteForGood() error {
 	c.muteLease.end = time.Time{}
 	if muter, ok := c.cfg.Muter.(leasedMuter); ok {

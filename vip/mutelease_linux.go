@@ -7,7 +7,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 )
 
-// leaseSet has one key, which the kernel removes when the muting is to end.
+// leaseSet names an nftables set with a single key, which the kernel removes when the muting is to end.
 const leaseSet = "lease"
 
 var _ leasedMuter = (*kernelMuter)(nil)

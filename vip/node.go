@@ -10,13 +10,14 @@ import (
 	"time"
 )
 
-// How a Claimer deals with its own node: the interface may change, and an earlier run or another program may
-// have added addresses of the group.
+// This file handles the Claimer's own node: the interface may change, and an earlier run or another program may have
+// added addresses of the group.
 
-// A Link, Wire or Muter can have additional abilities. Those of the kernel have them.
+// Optional interfaces of a Link, Wire or Muter. kernelLink, kernelWire and kernelMuter implement those that apply to
+// them.
 type (
-	// follower continues with a changed interface: one that was deleted and created again, with another index
-	// or MAC address, or one with other addresses of its own.
+	// follower is a Wire or Muter that adapts when the network interface changes: the interface was deleted and created
+	// again, or it has another MAC address or other IP addresses.
 	follower interface {
 		Follow(now Interface) error
 	}
@@ -44,12 +45,14 @@ func (c *Claimer) follow(st LinkState) error {
 	}
 	was := c.interfaceNow()
 	for _, a := range st.Addrs {
-		if !a.Tentative && !slices.Contains(c.cfg.Addrs, a.Prefix.Addr()) { // the answer to a tentative sender would be lost
+		// Own supplies the sender of our requests. A tentative address is left out, since answers to it would be lost.
+		if !a.Tentative && !slices.Contains(c.cfg.Addrs, a.Prefix.Addr()) {
 			now.Own = append(now.Own, a.Prefix)
 		}
 	}
-	// A DHCP client removes its address for a moment when it gets another one. Keep the old one until then.
-	// (Another one with a full-length prefix may be the VIP of another group.)
+	// A DHCP client removes the old address a moment before it adds the new one. So keep an old address until the
+	// interface has another of the same family. A /32 or /128 address does not replace an address with a subnet, since
+	// it may be the VIP of another group.
 	for _, old := range was.Own {
 		if !slices.ContainsFunc(now.Own, func(p netip.Prefix) bool {
 			return p.Addr().Is4() == old.Addr().Is4() && (old.IsSingleIP() || !p.IsSingleIP())
@@ -74,9 +77,10 @@ func (c *Claimer) follow(st LinkState) error {
 	return nil
 }
 
-// announceOwn announces this node's own addresses when they cease to be tentative. Neighbours learn an address's MAC from
-// the kernel's questions, but it asks none that it has already heard from. If this machine replaces another, they would
-// send to that one for up to 45 s.
+// announceOwn announces this node's own addresses when they cease to be tentative. Neighbours normally learn the MAC of
+// such an address from the kernel's solicitations, but the kernel sends none to a host that it has already heard from.
+// If this machine replaces another with the same address, such hosts would for up to 45 s keep sending to the old
+// machine.
 func (k *runner) announceOwn(ctx context.Context, st LinkState) {
 	was := k.tentative
 	k.tentative = nil
@@ -89,7 +93,7 @@ func (k *runner) announceOwn(ctx context.Context, st LinkState) {
 		case k.cfg.Budget.Take(Prompt):
 			k.recordError(ctx, k.wire.Announce(ctx, addr))
 		default:
-			k.tentative = append(k.tentative, addr) // until the next reading
+			k.tentative = append(k.tentative, addr) // the budget is used up; try again at the next reading
 		}
 	}
 }
@@ -104,7 +108,7 @@ func (c *Claimer) interfaceNow() Interface {
 type foundAddrs struct {
 	ours    []netip.Prefix // put there by an earlier Claim: they have a lease
 	foreign []netip.Prefix // put there by another program
-	err     error          // ErrNotOurs, if the kernel answers for a foreign one
+	err     error          // ErrNotOurs, if the kernel answers for an address in foreign
 }
 
 // findAddrs finds the addresses of the group on this node. Addresses of other programs do no harm while the
@@ -167,7 +171,7 @@ type permission struct {
 	err error
 }
 
-// updateBlocked finds out why a Claim would fail now, for Status.
+// updateBlocked updates Status.Blocked, which says why a Claim would fail now, and Status.Foreign. It logs changes.
 func (k *runner) updateBlocked(ctx context.Context, st LinkState, stErr error) {
 	there := k.findAddrs(st)
 	var blocked error
@@ -187,7 +191,8 @@ func (k *runner) updateBlocked(ctx context.Context, st LinkState, stErr error) {
 	case blocked == nil && was != nil:
 		k.log.Info("this node can hold the addresses again", "vip", k.cfg.Addrs)
 	}
-	if stErr == nil && there.err == nil && len(there.foreign) > 0 && !slices.Equal(there.foreign, foreign) {
+	foreignChanged := len(there.foreign) > 0 && !slices.Equal(there.foreign, foreign)
+	if stErr == nil && there.err == nil && foreignChanged {
 		k.log.Warn("another program has put addresses of the group on this node; the kernel is kept silent about them", "addresses", there.foreign)
 	}
 }
@@ -206,7 +211,7 @@ func (k *runner) blocker(ctx context.Context, st LinkState, known error) error {
 		return nil
 	}
 	k.allowed = permission{at: time.Now()}
-	for _, four := range []bool{true, false} { // one address speaks for its family
+	for _, four := range []bool{true, false} { // checking one address of each family is enough
 		i := slices.IndexFunc(k.cfg.Addrs, func(a netip.Addr) bool { return a.Is4() == four })
 		if i >= 0 && k.allowed.err == nil {
 			k.allowed.err = kernel.Check(ctx, k.cfg.Addrs[i])

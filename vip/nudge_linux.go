@@ -16,12 +16,13 @@ import (
 
 // Nudges are frames by which one balancer wakes another one.
 //
-// The kernel keeps a timer on the processor that set it. The host of a virtual machine may take that processor away, for
-// 0.1 s at a time where it limits what the machine uses. Then the timers of the loop that sends adverts do not go off,
-// although the other processors work. But the peers miss adverts, and they can send a nudge before they take over.
+// The kernel keeps a timer on the processor that set it. A hypervisor may stop that virtual processor, for 0.1 s at a
+// time if it enforces a CPU quota. Then the timers of the loop that sends adverts do not fire, although the other
+// processors run. The peers notice the missing adverts, and can send a nudge to wake the loop before they take over.
 //
-// A nudge is an ARP request for the balancer's address, so it passes where the VIPs' announcements do. Its target hardware
-// address, which a request leaves open, is "tandem". The kernel answers it like any other, which shows that the host is up.
+// A nudge is an ARP request for the balancer's address, so it passes every network that passes the VIPs' announcements.
+// It is marked by the bytes "tandem" in the target hardware address, a field that requests do not use. The kernel
+// answers a nudge like any other request, which shows that the host is up.
 type Nudges struct{ socket *os.File }
 
 var nudged = net.HardwareAddr("tandem")
@@ -47,7 +48,8 @@ func ListenForNudges() (*Nudges, error) {
 	for i, f := range filter {
 		program[i] = unix.SockFilter{Code: f.Op, Jt: f.Jt, Jf: f.Jf, K: f.K}
 	}
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0) // it hears nothing before it is bound
+	// With protocol 0 the socket receives nothing until Bind, so no frame arrives before the filter is attached.
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("nudges: %w", err)
 	}
@@ -69,8 +71,8 @@ func (n *Nudges) File() *os.File {
 	return n.socket
 }
 
-// Send nudges the balancer that has this address on the interface's segment. It never waits. To an IPv6 address it sends
-// a neighbour solicitation, which the kernel answers, but which wakes nobody.
+// Send nudges the balancer that has this address on the interface's segment. It never waits. To an IPv6 address it
+// sends a neighbour solicitation, which the kernel answers, but which does not wake the balancer.
 func (n *Nudges) Send(ifi Interface, to netip.Addr) error {
 	own := ifi.ownFor(to)
 	if !own.IsValid() {

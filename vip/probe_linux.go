@@ -9,20 +9,22 @@ import (
 	"time"
 )
 
-// A fabric may answer a broadcast from its cache, in the name of a host that has given the address up (RFC 9161). It passes
-// a frame for one station on. So an owner counts only if it also answers a probe that is sent to it alone.
+// The switches of a network (a fabric, such as EVPN) may answer a broadcast from their cache, in the name of a host
+// that has given the address up (RFC 9161). But they forward unicast frames to the host. So an owner counts only if it
+// also answers a second, unicast probe.
 
 // probe is a Probe that waits for an answer.
 type probe struct {
 	addr     netip.Addr
-	confirms bool                  // it goes to one station
-	answer   chan net.HardwareAddr // room for one; later answers are not needed
+	confirms bool                  // this is the unicast probe that confirms an owner
+	answer   chan net.HardwareAddr // buffers the first answer; later answers are not needed
 }
 
-// unansweredFor is how long a probe without an answer spares the next one the wait for the budget.
+// unansweredFor is how long an unanswered broadcast probe is remembered. During that time, another broadcast probe for
+// the same address does not wait for the budget; see awaitProbe.
 const unansweredFor = 3 * time.Second
 
-// longestProbe bounds the wait for the budget.
+// longestProbe limits how long a Probe takes, including its waits for the budget.
 const longestProbe = 30 * time.Second
 
 // Probe implements Wire.
@@ -32,7 +34,8 @@ func (w *kernelWire) Probe(ctx context.Context, addr netip.Addr) (net.HardwareAd
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%s: probing %s before Run: %w", w.name(), addr, ctx.Err())
 	}
-	// The fabric's answer to a second broadcast would look like a confirmation, so calls for one address share their frames.
+	// The fabric's answer to a second broadcast would look like a confirmation, so concurrent calls for one address
+	// share a single probe.
 	result := w.probing.DoChan(addr.String(), func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), longestProbe)
 		defer cancel()
@@ -53,7 +56,9 @@ func (w *kernelWire) Probe(ctx context.Context, addr netip.Addr) (net.HardwareAd
 	}
 }
 
-// probeAt probes one station, or all if that is nil. The first frame waits for the budget; the others may be left out.
+// probeAt sends probes for addr to one station, or as broadcasts if station is nil, and returns the hardware address
+// that answers. The first frame waits for the budget (see awaitProbe). Repetitions are skipped if the budget has no
+// room.
 func (w *kernelWire) probeAt(ctx context.Context, addr netip.Addr, station net.HardwareAddr) (net.HardwareAddr, error) {
 	send, err := w.awaitProbe(ctx, addr, station == nil)
 	if err != nil {
@@ -95,8 +100,8 @@ func (w *kernelWire) probeAt(ctx context.Context, addr netip.Addr, station net.H
 	return nil, nil
 }
 
-// awaitProbe waits for the budget, and reports whether a probe may be sent. A broadcast that has just gone unanswered is not
-// worth the wait.
+// awaitProbe waits for the budget, and reports whether a probe may be sent. If a broadcast probe for addr has just gone
+// unanswered, another broadcast is not worth waiting for: it is sent only if the budget has room now.
 func (w *kernelWire) awaitProbe(ctx context.Context, addr netip.Addr, broadcast bool) (send bool, err error) {
 	err = retry(ctx, func() bool {
 		w.mu.Lock()
@@ -133,7 +138,8 @@ func (w *kernelWire) sendProbe(addr netip.Addr, station net.HardwareAddr) error 
 		func(mac net.HardwareAddr, addr netip.Addr) []byte { return toStation(nsProbe(mac, addr)) })
 }
 
-// answerProbes passes a frame to the probes that it answers.
+// answerProbes passes the frame's hardware address to the probes that wait for f.Owner. ofRequest means that the frame
+// answers an ordinary request. Such a frame may come from the fabric's cache, so it does not confirm an owner.
 func (w *kernelWire) answerProbes(f Frame, ofRequest bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -148,7 +154,8 @@ func (w *kernelWire) answerProbes(f Frame, ofRequest bool) {
 	}
 }
 
-// answersRequest reports whether a decoded frame answers an ordinary request, such as a broadcast of the kernel, and no probe.
+// answersRequest reports whether a decoded frame answers an ordinary request, such as a broadcast of the kernel, rather
+// than a probe.
 func answersRequest(f Frame, raw []byte) bool {
 	if f.Kind == ARPReply {
 		asker := netip.AddrFrom4([4]byte(raw[arpTargetMAC+6:]))

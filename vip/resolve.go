@@ -12,10 +12,10 @@ import (
 // pendingResolve is a Resolve that waits for its answer.
 type pendingResolve struct {
 	addr   netip.Addr
-	answer chan net.HardwareAddr // room for one
+	answer chan net.HardwareAddr // buffers the first answer
 }
 
-// resolved passes a station's address on to the Resolves that wait for it.
+// resolved passes the frame's hardware address to the calls of Resolve and Ping that wait for f.Owner.
 func (c *Claimer) resolved(f Frame) {
 	c.resolveMu.Lock()
 	defer c.resolveMu.Unlock()
@@ -33,7 +33,9 @@ func (c *Claimer) resolved(f Frame) {
 // SetPeers. It asks as often, and waits as long, as Probe ([ProbeTime]), and returns nil if the
 // host does not answer. It waits until Run runs.
 func (c *Claimer) Resolve(ctx context.Context, addr netip.Addr) (mac net.HardwareAddr, err error) {
-	if c.cfg.Budget != nil { // at a start, the kernels have just asked each other
+	// Save a frame if the host was heard in the last second. That is common when the program starts, since the kernels
+	// of the nodes have just resolved each other.
+	if c.cfg.Budget != nil {
 		if s, heard := c.stationAt(addr.Unmap(), time.Now().Add(-time.Second)); heard {
 			return s.MAC[:], nil
 		}
@@ -44,15 +46,16 @@ func (c *Claimer) Resolve(ctx context.Context, addr netip.Addr) (mac net.Hardwar
 	return mac, err
 }
 
-// Ping asks a host once for a sign of life, and reports whether one comes within wait. If the host has been heard before, the
-// request goes to it alone, so that no fabric answers in its place (RFC 9161).
+// Ping asks a host once for a sign of life, and reports whether one comes within wait. If the host has been heard
+// before, the request is unicast, so that no switch answers from its cache in the host's place (RFC 9161).
 func (c *Claimer) Ping(ctx context.Context, addr netip.Addr, wait time.Duration) (bool, error) {
 	host, _ := c.stationAt(addr.Unmap(), time.Time{})
 	mac, err := c.request(ctx, host, Urgent, wait)
 	return mac != nil, err
 }
 
-// stationAt returns the station that was last heard with an address, if one was since then.
+// stationAt returns the station that most recently named addr as its own, among those heard since the given time. If
+// there is none, it returns false and a Station without a MAC address.
 func (c *Claimer) stationAt(addr netip.Addr, since time.Time) (Station, bool) {
 	for _, s := range c.stations.heard(nil, since) {
 		if s.Addr == addr {
@@ -85,7 +88,8 @@ func (c *Claimer) request(ctx context.Context, host Station, u Urgency, wait tim
 	if err != nil {
 		return nil, fmt.Errorf("vip: resolve: %w", err)
 	}
-	if s, answered := c.stationAt(host.Addr, asked); answered && !send { // another group has asked
+	// If another caller sent the request, the answer may have arrived already.
+	if s, answered := c.stationAt(host.Addr, asked); answered && !send {
 		return s.MAC[:], nil
 	}
 	select {
@@ -106,9 +110,9 @@ func (c *Claimer) ask(ctx context.Context, host Station) error {
 	return c.wire.Ask(ctx, host.Addr)
 }
 
-// Solicit asks each host once for its hardware address, with this node's own address as the sender.
-// It does not wait for answers: see HeardOther. It asks all of them, even after an error. The caller
-// takes these frames from the [Budget], since it must know which hosts were asked.
+// Solicit asks each host once for its hardware address, with this node's own address as the sender. It does not wait
+// for answers: see HeardOther. It asks all hosts, even after an error. Solicit does not use the [Budget]. The caller
+// must take the frames from the Budget itself, since it needs to know which hosts were asked.
 func (c *Claimer) Solicit(ctx context.Context, addrs ...netip.Addr) error {
 	var errs []error
 	for _, a := range addrs {

@@ -78,7 +78,7 @@ func (c *Claimer) cleanUpAtStart(ctx context.Context) error {
 	asked := time.Now()
 	st, err := c.link.State(ctx)
 	if errors.Is(err, ErrNoInterface) {
-		return nil // nothing can be left on it; keeping waits for it
+		return nil // a missing interface has no leftover addresses; runner.loop waits until it is back
 	}
 	if err != nil {
 		return err
@@ -106,14 +106,14 @@ func (c *Claimer) cleanUpAtStart(ctx context.Context) error {
 // runner is the state of one Run; its goroutine owns it.
 type runner struct {
 	*Claimer
-	claims      <-chan Frame // of our addresses, by other stations
+	claims      <-chan Frame // frames in which other hosts claim our addresses
 	carrier     bool
-	at          Interface                // as the reader of Events knows it
-	reconcileAt time.Time                // when to compare next
+	at          Interface                // the interface at the last reading, to detect a new index or MAC
+	reconcileAt time.Time                // when reconcile is due next
 	restored    time.Time                // when a deleted address was last restored
-	defended    map[netip.Addr]time.Time // last defence; only addresses of the group
-	nextDefence map[netip.Addr]time.Time // next defence, if the stranger has spoken again since the last one
-	tentative   []netip.Addr             // this node's own addresses that were so at the last reading
+	defended    map[netip.Addr]time.Time // when each address of the group was last defended
+	nextDefence map[netip.Addr]time.Time // when a postponed defence of each address is due
+	tentative   []netip.Addr             // this node's own addresses that announceOwn has yet to announce
 	pending     eventQueue
 	allowed     permission
 	intro       introduction
@@ -193,9 +193,8 @@ func (k *runner) onTimer(ctx context.Context) error {
 	return nil
 }
 
-// announceNow announces the addresses. If the gate is closed, it restarts the schedule a moment
-// later: by then the gate may be open, and the neighbours may have learned something else
-// meanwhile.
+// announceNow announces the addresses. If the gate is closed, it restarts the schedule a moment later: by then the gate
+// may be open, and the neighbours may have cached another MAC address meanwhile.
 func (k *runner) announceNow(ctx context.Context, why occasion) {
 	err := k.announceAll(ctx, why)
 	if errors.Is(err, ErrGateShut) {
@@ -229,8 +228,8 @@ func (k *runner) linkChanged(ctx context.Context, change LinkEvent) error {
 func (k *runner) reconcile(ctx context.Context) error {
 	asked := time.Now()
 	k.reconcileAt = asked.Add(min(k.renewal(), reconcileInterval))
-	due := k.renewalDue(k.reconcileAt)          // before the next comparison
-	k.renewMuting(k.reconcileAt.Add(k.lease())) // so that a Claim need not wait for it
+	due := k.renewalDue(k.reconcileAt)          // renew now if the next reconcile would be too late
+	k.renewMuting(k.reconcileAt.Add(k.lease())) // renewed in advance, so that a Claim need not wait for nftables
 	k.restore(ctx, asked)
 	if k.expired(asked) {
 		k.expire(ctx, asked)
@@ -245,7 +244,7 @@ func (k *runner) reconcile(ctx context.Context) error {
 		k.setCarrier(ctx, false)
 	}
 	k.updateBlocked(ctx, st, stErr)
-	if !k.holds(time.Now()) { // now, not at the time asked: reading may have taken long
+	if !k.holds(time.Now()) { // read the clock again, since reading the state may have taken long
 		return k.fatalError(ctx, stErr)
 	}
 	missing := k.missingIn(st)
@@ -312,8 +311,8 @@ func (k *runner) updateInterface(ctx context.Context, st LinkState) error {
 	return nil
 }
 
-// setCarrier notes the carrier. When it is back, it announces the addresses, since the switch may
-// have forgotten them, or may be another one.
+// setCarrier notes the carrier. When the carrier is back, setCarrier announces the addresses, since the switch may have
+// forgotten them, or the cable may lead to another switch now.
 func (k *runner) setCarrier(ctx context.Context, up bool) {
 	k.mu.Lock()
 	k.st.Carrier = up
@@ -349,7 +348,8 @@ func (k *runner) restartAnnouncements(ctx context.Context) {
 // would keep the stranger's hardware address.
 func (k *runner) handleClaim(ctx context.Context, f Frame) {
 	since, ours := k.announcesSince()
-	if !ours || k.cfg.Mover != nil || f.At.Before(since) || !slices.Contains(k.free(), f.Owner) {
+	spokeForGroup := ours && k.cfg.Mover == nil && !f.At.Before(since) // when the frame arrived
+	if !spokeForGroup || !slices.Contains(k.free(), f.Owner) {
 		return
 	}
 	peer := k.isPeer(f.MAC)
@@ -369,15 +369,15 @@ func (k *runner) handleClaim(ctx context.Context, f Frame) {
 		return k.defend(ctx, f.Owner, f.At)
 	})
 	if errors.Is(err, ErrGateShut) {
-		return // it was no defence; the next claim may get one
+		return // nothing was sent; the other host's next claim triggers a new attempt
 	}
 	k.log.Warn("another host claims an address held here; defended it", "vip", f.Owner, "by", f.MAC.String())
 	k.recordError(ctx, err)
 }
 
-// defend announces an address against a stranger, and then asks the segment for the address. A
-// stranger that still has it answers, and that counts as a new claim. So the address is defended
-// until the stranger is gone.
+// defend announces an address that a stranger (a host that is not a peer) has claimed, and then asks the segment for
+// the address. A stranger that still has it answers, and that counts as a new claim. So the address is defended until
+// the stranger is gone.
 func (k *runner) defend(ctx context.Context, addr netip.Addr, triggered time.Time) error {
 	err := k.announce(ctx, addr, corrected, triggered)
 	if errors.Is(err, ErrGateShut) {
@@ -391,7 +391,8 @@ func (k *runner) defend(ctx context.Context, addr netip.Addr, triggered time.Tim
 	return errors.Join(err, k.wire.Ask(ctx, addr))
 }
 
-// fatalError returns errors of the link after which Run must end, and nil for those that may pass.
+// fatalError returns errors of the link after which Run must end, and nil for errors that may be temporary, which it
+// records for Status.
 func (k *runner) fatalError(ctx context.Context, err error) error {
 	if errors.Is(err, ErrClosed) {
 		return err

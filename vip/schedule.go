@@ -16,14 +16,14 @@ var announceOffsets = [...]time.Duration{
 	5 * time.Second,
 }
 
-// announceRefresh is the interval after that. It corrects a cache that has missed all of the above.
-// Linux trusts an entry for 15 to 45 s (base_reachable_time 30 s), so a shorter interval would
-// hardly help.
+// announceRefresh is the interval of the announcements after the last of announceOffsets. They correct a neighbour
+// cache that has missed all earlier announcements. Linux trusts an entry for 15 to 45 s (base_reachable_time 30 s), so
+// a shorter interval would hardly help.
 const announceRefresh = 30 * time.Second
 
-// schedule says when the next announcement is due. Its zero value is stopped. It is pure.
+// schedule says when the next announcement is due. Its zero value is stopped. It reads no clock.
 type schedule struct {
-	start time.Time // of the claim; zero means stopped
+	start time.Time // when the first announcement is or was due; zero means stopped
 	n     int       // index of the next announcement
 }
 

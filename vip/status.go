@@ -14,7 +14,7 @@ type Status struct {
 	Held       bool
 	Quiet      bool         // held, but muted: see Mute
 	Addrs      []netip.Addr // the group, held or not
-	Since      time.Time    // of the last change of Held; zero before the first
+	Since      time.Time    // when Held last changed; zero if it never has
 	Renewed    time.Time    // last renewal of the whole group which the kernel acknowledged
 	LeaseUntil time.Time    // when the addresses are removed unless they are renewed; zero when not held
 	Announced  uint64       // announcements sent, of all addresses, ever
@@ -43,8 +43,8 @@ type Status struct {
 // FamilyStatus says how requests for the addresses of one family are answered.
 type FamilyStatus struct {
 	Mode Mode
-	// Muting says, with ModeKeeper, whether the table is there now. With ModeLease, Err is why it
-	// is not.
+	// Muting is the state of the Muter for this family. In ModeKeeper it says whether the nftables table is in force
+	// now. In ModeLease its Err says why the kernel could not be muted.
 	Muting
 }
 
@@ -140,8 +140,8 @@ func (k EventKind) String() string {
 // Event is something that happened to a Claimer's addresses.
 type Event struct {
 	Kind EventKind
-	At   time.Time        // of the newest occurrence
-	Addr netip.Addr       // Conflict and Lost
+	At   time.Time        // the time of the newest occurrence
+	Addr netip.Addr       // the address concerned; set for Conflict and Lost
 	By   net.HardwareAddr // Conflict: the newest claimant
 	Peer bool             // Conflict: By was named in SetPeers
 	// Count is how many occurrences this event stands for, at least 1. If the reader is slow, only
@@ -155,7 +155,7 @@ type Event struct {
 // each address and two for the group. It belongs to Run's goroutine.
 type eventQueue []Event
 
-// subject is what an event is about: only the newest of each waits.
+// subject is what an event is about. The queue keeps only the newest event of each subject.
 type subject struct {
 	kind EventKind
 	addr netip.Addr
@@ -163,7 +163,7 @@ type subject struct {
 
 func (e Event) subject() subject {
 	if e.Kind == LinkUp {
-		return subject{kind: LinkDown} // the carrier is one subject
+		return subject{kind: LinkDown} // LinkUp and LinkDown replace each other
 	}
 	return subject{kind: e.Kind, addr: e.Addr}
 }

@@ -12,11 +12,11 @@ import (
 	"time"
 )
 
-// takenInterval is the pause between two questions about an address that another host has.
+// takenInterval is the pause between two probes for an address that another host has.
 const takenInterval = time.Second
 
-// Owners asks the segment for all addresses at the same time, and returns the hardware address of each host that answers
-// within [ProbeTime]. The wire must run.
+// Owners asks the segment for all addresses at the same time, and returns the hardware address of each host that
+// answers within [ProbeTime]. [Wire.Run] must be running.
 func Owners(ctx context.Context, wire Wire, addrs ...netip.Addr) (map[netip.Addr]net.HardwareAddr, error) {
 	macs, errs := make([]net.HardwareAddr, len(addrs)), make([]error, len(addrs))
 	var all sync.WaitGroup
@@ -36,15 +36,16 @@ func Owners(ctx context.Context, wire Wire, addrs ...netip.Addr) (map[netip.Addr
 	return owners, nil
 }
 
-// watchesTaken says whether Run asks who has the addresses.
+// watchesTaken reports whether Run probes for other hosts that have addresses of the group; see Config.SkipTaken.
 func (c *Claimer) watchesTaken() bool { return c.cfg.SkipTaken && c.cfg.Mover == nil }
 
 // skipsTaken says whether the group can do without some of its addresses.
 func (c *Claimer) skipsTaken() bool { return c.watchesTaken() && len(c.cfg.Addrs) > 1 }
 
-// refuseTaken returns an error if other hosts have all addresses of a group that no peer was seen to hold. The peer from
-// which this node takes over may have had other addresses. It asks only if such hosts have answered before, so that an
-// ordinary takeover does not wait. While no peer is known, they cannot be told from peers.
+// refuseTaken returns an error if hosts other than peers have all addresses of the group, and no peer was seen to hold
+// the group. That can happen in a takeover, since the previous active peer may have been configured with other
+// addresses. refuseTaken probes only if such hosts have answered before, so that an ordinary takeover does not wait. It
+// refuses nothing while no peer is known, since the hosts that answered could then be peers.
 func (c *Claimer) refuseTaken(ctx context.Context) error {
 	c.mu.Lock()
 	doubt := len(c.strangers) == len(c.cfg.Addrs) && len(c.peers) > 0 && !c.peerHeld && !c.st.Held
@@ -62,7 +63,8 @@ func (c *Claimer) refuseTaken(ctx context.Context) error {
 	return c.noteOwners(ctx, c.cfg.Addrs, owners)
 }
 
-// notePeersClaim records that a peer has an address of the group, if that is who has claimed one.
+// notePeersClaim is called when the host with this MAC has claimed an address of the group. If that host is a peer, it
+// records that a peer has held the group.
 func (c *Claimer) notePeersClaim(mac net.HardwareAddr) {
 	if c.isPeer(mac) {
 		c.ExpectTakeover()
@@ -77,8 +79,8 @@ func (c *Claimer) ExpectTakeover() {
 	c.peerHeld = true
 }
 
-// takenLocked returns the addresses that are left to other hosts. There are none if that would be the whole group: see
-// refuseTaken. The caller holds mu.
+// takenLocked returns the addresses that are left to other hosts. It returns nil if other hosts have the whole group;
+// refuseTaken handles that case. The caller holds mu.
 func (c *Claimer) takenLocked() map[netip.Addr]net.HardwareAddr {
 	if len(c.strangers) == len(c.cfg.Addrs) {
 		return nil
@@ -108,8 +110,8 @@ func (c *Claimer) probeEach(ctx context.Context) (net.HardwareAddr, error) {
 	return nil, c.noteOwners(ctx, c.cfg.Addrs, owners)
 }
 
-// watchTaken asks once for all addresses, since a backup may later claim them without a Probe. Then it asks for the taken
-// ones, until ctx ends. While there is none, it sleeps.
+// watchTaken probes all addresses once, since a backup may later claim them without a Probe. Then it probes the
+// addresses that other hosts have, every takenInterval, until ctx ends. While there is no such address, it sleeps.
 func (c *Claimer) watchTaken(ctx context.Context) error {
 	for asked := c.cfg.Addrs; ; {
 		owners, err := Owners(ctx, c.wire, asked...)
@@ -135,8 +137,8 @@ func (c *Claimer) watchTaken(ctx context.Context) error {
 	}
 }
 
-// noteOwners records who has answered for the addresses that were asked for. A group that is held gives no address up, and
-// takes those that have become free.
+// noteOwners records the result of probing the addresses in asked. If the group is held, this node keeps every address
+// that it has, whoever answered, and adds the addresses that have become free.
 func (c *Claimer) noteOwners(ctx context.Context, asked []netip.Addr, owners map[netip.Addr]net.HardwareAddr) error {
 	if len(asked) == 0 {
 		return nil
@@ -170,15 +172,17 @@ func (c *Claimer) noteOwners(ctx context.Context, asked []netip.Addr, owners map
 	return c.addAll(ctx)
 }
 
-// forgetPeersLocked takes back what was noted of peers before they were known as such. A group that is held is left to the next
-// question, which also adds the address. The caller holds mu.
+// forgetPeersLocked removes from strangers the hosts that have turned out to be peers. It does nothing while the group
+// is held: then the next probe of watchTaken removes the entry, and also adds the address to the interface. The caller
+// holds mu.
 func (c *Claimer) forgetPeersLocked() {
 	maps.DeleteFunc(c.strangers, func(_ netip.Addr, mac net.HardwareAddr) bool {
 		return !c.st.Held && slices.ContainsFunc(c.peers, func(p net.HardwareAddr) bool { return slices.Equal(p, mac) })
 	})
 }
 
-// settleTaken fixes which addresses a Claim leaves out.
+// settleTaken decides which addresses a Claim leaves to other hosts, and logs them. If other hosts had all addresses,
+// it forgets those hosts, so that the whole group is claimed.
 func (c *Claimer) settleTaken() {
 	c.mu.Lock()
 	if c.takenLocked() == nil {

@@ -57,12 +57,12 @@ type Address struct {
 
 // LinkState is the present state of an interface.
 type LinkState struct {
-	Carrier bool // up, and the other end is there
+	Carrier bool // the interface is up, and its link is connected
 	Addrs   []Address
 	// Elsewhere lists the addresses of this node's other interfaces.
 	Elsewhere []Address
-	// Interface has the present name, index and MAC address. The index changes when the interface
-	// is deleted and created again. It is zero if the Link does not know.
+	// Interface has the present name, index and MAC address, or is zero if the Link does not know them. The index
+	// changes when the interface is deleted and created again.
 	Interface Interface
 }
 
@@ -119,8 +119,8 @@ type Wire interface {
 	// Ask asks the host that has addr for its hardware address, with this node's own address as the
 	// sender. It does not wait; the answer arrives by Heard.
 	Ask(ctx context.Context, addr netip.Addr) error
-	// Heard delivers frames of other hosts while Run runs. If HeardQueue frames wait, more are
-	// dropped, and counted in Missed of the next one.
+	// Heard delivers frames of other hosts while Run runs. While HeardQueue frames wait to be read, further frames are
+	// dropped. The next frame that is delivered counts them in its Missed field.
 	Heard() <-chan Frame
 	// Close closes the sockets.
 	Close() error
@@ -147,18 +147,18 @@ const (
 type Frame struct {
 	At     time.Time // when the kernel received it
 	Kind   FrameKind
-	Source net.HardwareAddr // of the Ethernet header
+	Source net.HardwareAddr // the source address in the Ethernet header
 	Owner  netip.Addr       // the address that the frame says is at MAC; invalid for a probe
 	MAC    net.HardwareAddr // the hardware address claimed for Owner
 	Target netip.Addr       // the address asked for, in requests and solicitations
-	Direct bool             // it was for this interface alone
-	Other  bool             // it was not for this interface: for another host alone, or another VLAN
+	Direct bool             // the frame was unicast to this interface
+	Other  bool             // the frame was unicast to another host, or belongs to another VLAN
 	Missed uint64           // frames dropped just before this one
 }
 
-// Muter keeps this node's kernel silent about the addresses of a group. Then only a Claimer that is
-// alive, holds them and passes its gate answers for them. A process that is dead, hangs or is
-// frozen has lost the addresses, although they are still on its interface.
+// Muter keeps this node's kernel silent about the addresses of a group. Then only the Claimer answers for them, and
+// only while it runs, holds them and has an open gate. A process that is dead, hangs or is frozen has lost the
+// addresses, although they are still on its interface.
 //
 // All methods may be called from any goroutine and take at most a few seconds.
 type Muter interface {
@@ -169,13 +169,14 @@ type Muter interface {
 	Mute(ctx context.Context) error
 	// State returns what is muted, without asking the kernel.
 	State() MuteState
-	// Run restores within milliseconds what something else has removed, until ctx ends (nil) or the
+	// Run restores the muting within milliseconds if another program removes it. It runs until ctx ends (nil) or the
 	// Muter is closed ([ErrClosed]). There is at most one Run for each Muter.
 	Run(ctx context.Context) error
 	// Unmute lets the kernel answer again, at an orderly end. Calling it twice is no error.
 	Unmute(ctx context.Context) error
-	// Close closes the sockets. The kernel stays muted, as after a crash, and the next run takes
-	// that over. A Claimer lets the muting of [OpenMuter] end soon after its addresses.
+	// Close closes the sockets. The kernel stays muted, as after a crash, and the next run takes that over. If a
+	// Claimer has used the Muter of [OpenMuter], the muting ends by itself soon after the lease of the addresses has
+	// ended.
 	Close() error
 }
 
@@ -195,10 +196,10 @@ func (s MuteState) of(a netip.Addr) Muting {
 // Muting is the state of a Muter for one family.
 type Muting struct {
 	InForce    bool   // the kernel is silent now
-	Owned      bool   // no other process can undo it, nor can nft flush ruleset
-	Persistent bool   // it outlives this process
-	Restored   uint64 // how often it was restored after something else removed it
-	Err        error  // why it is not in force, or only without an owner
+	Owned      bool   // no other process can undo the muting, not even by 'nft flush ruleset'
+	Persistent bool   // the muting outlives this process
+	Restored   uint64 // how often the muting was restored after something else removed it
+	Err        error  // why InForce or Owned is false
 }
 
 // Mode says whether the kernel or the Claimer answers for the addresses of one family, or neither.

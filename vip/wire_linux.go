@@ -32,7 +32,7 @@ type kernelWire struct {
 	running  chan struct{} // closed when Run begins
 	ended    chan struct{} // closed when Run has ended
 	ran      atomic.Bool
-	missed   atomic.Uint64 // since the last frame that found room
+	missed   atomic.Uint64 // frames dropped since the last one that fitted into heard
 	closed   atomic.Bool
 
 	budget  *Budget // for probes
@@ -40,7 +40,7 @@ type kernelWire struct {
 
 	mu         sync.Mutex // protects what follows
 	probes     map[*probe]bool
-	unanswered map[netip.Addr]time.Time // when a probe last found no owner
+	unanswered map[netip.Addr]time.Time // when a broadcast probe for each address last went unanswered
 }
 
 var _ Wire = (*kernelWire)(nil)
@@ -103,7 +103,7 @@ func (w *kernelWire) Follow(now Interface) error {
 	return nil
 }
 
-// name is the interface's, for errors.
+// name returns the interface's name.
 func (w *kernelWire) name() string { return w.ifi.Load().Name }
 
 func (w *kernelWire) isRouter() bool { return w.ipv6.forwards(w.name()) }
@@ -115,7 +115,7 @@ func (w *kernelWire) Run(ctx context.Context) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	stop := context.AfterFunc(ctx, func() {
-		past := time.Unix(1, 0) // wakes the readers; the sockets go on for senders
+		past := time.Unix(1, 0) // a past deadline wakes the readers, and leaves the sockets open for sending
 		w.arp.SetReadDeadline(past)
 		w.ndp.SetReadDeadline(past)
 	})
@@ -281,10 +281,10 @@ func wireError(ifi Interface, doing string, err error) error {
 	return fmt.Errorf("%s: %s: %w", ifi.Name, doing, err)
 }
 
-// frameSocket is a packet socket with the time at which the kernel received each frame. A frame may
-// wait in the socket while this process is busy or paused, and then its content may be outdated.
-// Only one goroutine may receive. The system calls are raw: they never wait, and an ordinary one wakes the runtime's
-// monitor thread, for each answer that a host gives.
+// frameSocket is a packet socket with the time at which the kernel received each frame. A frame may wait in the socket
+// while this process is busy or paused, and then its content may be outdated. Only one goroutine may receive. The
+// socket uses raw system calls, which is safe because they never block. An ordinary system call would wake the Go
+// runtime's monitor thread for each frame.
 type frameSocket struct {
 	*packet.Conn
 	raw       syscall.RawConn
@@ -328,13 +328,13 @@ func (s *frameSocket) bind(index int) error {
 	return errors.Join(err, bindErr)
 }
 
-// networkOrder is an EtherType as the kernel wants it in an address.
+// networkOrder converts an EtherType to network byte order, as a link-layer socket address needs it.
 func networkOrder(etherType uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, etherType))
 }
 
-// send writes a whole frame to the interface that the socket is bound to now. WriteTo of
-// packet.Conn only knows the interface of its start.
+// send writes a whole frame to the interface that the socket is bound to now. WriteTo of packet.Conn would still use
+// the interface on which the socket was opened.
 func (s *frameSocket) send(frame []byte) error {
 	var errno syscall.Errno
 	waits := false

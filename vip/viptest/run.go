@@ -5,9 +5,8 @@
 // testing/synctest, and (in package vip's own tests) network namespaces of the real
 // kernel. So the simulation is held to what the kernel does.
 //
-// A [Segment] has stations, each with addresses that have leases, a carrier, and a
-// neighbour cache with Linux's rules of what it believes. [Station.Link] and
-// [Station.Wire] are the fakes of vip.Link and vip.Wire.
+// A [Segment] has stations, each with addresses that have leases, a carrier, and a neighbour cache that accepts updates
+// by Linux's rules. [Station.Link] and [Station.Wire] are the fakes of vip.Link and vip.Wire.
 package viptest
 
 import (
@@ -27,14 +26,14 @@ import (
 
 // Net is a segment that provides stations, simulated or real.
 type Net interface {
-	// Host returns another station, at most three times; all see each other.
+	// Host returns a new station, and may be called at most three times. All stations reach each other.
 	Host() Host
 }
 
 // Host is one station: what a Claimer needs there, and what a test can do to it.
 type Host interface {
 	Interface() vip.Interface
-	// OpenLink and OpenWire open new ones; the caller closes them.
+	// OpenLink, OpenWire and OpenMuter each open a new Link, Wire or Muter, which the caller closes.
 	OpenLink() (vip.Link, error)
 	OpenWire() (vip.Wire, error)
 	OpenMuter(group string, addrs ...netip.Addr) (vip.Muter, error)
@@ -69,10 +68,10 @@ type Node struct {
 	Link vip.Link
 	Wire vip.Wire
 
-	muter  vip.Muter // nil: none
+	muter  vip.Muter // nil if the Config has no Muter
 	cancel context.CancelFunc
 	ended  chan struct{}
-	err    error // of Run; valid when ended is closed
+	err    error // the result of Run; valid when ended is closed
 
 	mu  sync.Mutex // protects got
 	got []vip.Event
@@ -127,7 +126,7 @@ func (n *Node) Kill() error {
 	return n.err
 }
 
-// Crash is Kill, and then what the kernel does to the sockets of a dead process.
+// Crash calls Kill and then closes the Muter, as the kernel closes the sockets of a dead process.
 func (n *Node) Crash(t *testing.T) {
 	t.Helper()
 	n.Kill()
@@ -192,7 +191,7 @@ func Answers(t *testing.T, from Host, addr netip.Addr) net.HardwareAddr {
 	return owner
 }
 
-// PointsAt reports whether one host sends packets for addr to the other.
+// PointsAt reports whether the host from sends its packets for addr to the MAC address of the host to.
 func PointsAt(t *testing.T, from Host, addr netip.Addr, to Host) bool {
 	t.Helper()
 	mac, err := from.Resolve(addr)

@@ -81,7 +81,7 @@ type Station struct {
 	seg     *Segment
 	ifi     vip.Interface
 	carrier bool
-	addrs   map[netip.Prefix]time.Time // until when; zero: for good
+	addrs   map[netip.Prefix]time.Time // when the lease of each address ends; zero if it is permanent
 	cache   map[netip.Addr]neighbour
 	links   []*Link
 	wires   []*Wire
@@ -160,7 +160,7 @@ func (s *Station) Resolve(addr netip.Addr) (net.HardwareAddr, error) {
 		defer s.seg.mu.Unlock()
 		n, known := s.cache[addr]
 		if !known && send {
-			s.cache[addr] = neighbour{} // incomplete
+			s.cache[addr] = neighbour{} // an incomplete entry, which the answer fills in
 			s.request(addr)
 			n = s.cache[addr]
 		}
@@ -240,7 +240,7 @@ func (s *Station) IgnoreAnnouncements() error {
 	return nil
 }
 
-// The following need seg.mu.
+// The callers of the following methods hold seg.mu.
 
 // has reports whether the station has addr now.
 func (s *Station) has(addr netip.Addr) bool {
@@ -330,11 +330,13 @@ func (s *Station) learn(f vip.Frame) {
 	}
 	n, known := s.cache[f.Owner]
 	announced := f.Target == f.Owner || f.Kind == vip.Advertisement
-	asked := f.Target != f.Owner && f.Target.IsValid() && s.has(f.Target) // the answer needs the MAC
+	// A host that is asked for one of its addresses always learns the sender's MAC, since it needs that to answer.
+	asked := f.Target != f.Owner && f.Target.IsValid() && s.has(f.Target)
 	if s.ignores && !asked && n.mac != nil {
 		return
 	}
-	if asked || known && (announced || f.At.Sub(n.updated) > locktime) {
+	replacesEntry := known && (announced || f.At.Sub(n.updated) > locktime)
+	if asked || replacesEntry {
 		s.cache[f.Owner] = neighbour{f.MAC, f.At}
 	}
 }
@@ -347,7 +349,7 @@ const linkQueue = 64
 type Link struct {
 	st      *Station
 	changes []vip.LinkEvent // bounded by linkQueue
-	more    chan struct{}   // a token when changes is not empty
+	more    chan struct{}   // wakes watch when changes is not empty
 	watched bool
 	closed  bool
 	done    chan struct{} // closed with the link
@@ -483,7 +485,7 @@ func (l *Link) Close() error {
 	return nil
 }
 
-// The following need seg.mu.
+// The callers of the following methods hold seg.mu.
 
 func (l *Link) usable(ctx context.Context) error {
 	if l.closed {
@@ -515,7 +517,7 @@ type Wire struct {
 	st      *Station
 	heard   chan vip.Frame
 	missed  uint64
-	probes  map[chan net.HardwareAddr]netip.Addr // a Probe's answer and request
+	probes  map[chan net.HardwareAddr]netip.Addr // for each waiting Probe, its answer channel and the probed address
 	ran     bool
 	running chan struct{} // closed when Run begins
 	ended   chan struct{} // closed when Run has ended
@@ -725,7 +727,7 @@ type Muter struct {
 // muteTable makes a station's kernel silent about addresses, as long as it is there.
 type muteTable struct {
 	addrs []netip.Addr
-	owner *Muter // nil: its process has ended
+	owner *Muter // nil after the owning Muter was closed, as if its process had ended
 }
 
 var _ vip.Muter = (*Muter)(nil)
@@ -823,7 +825,7 @@ func (m *Muter) Close() error {
 	return nil
 }
 
-// The following need seg.mu.
+// The callers of the following methods hold seg.mu.
 
 func (m *Muter) usable(ctx context.Context) error {
 	if m.closed {

@@ -22,8 +22,8 @@ var (
 	VIP6 = netip.MustParseAddr("fd77::100")
 )
 
-// Run runs the table, many rows at once. with calls body with a fresh Net, perhaps in a synctest
-// bubble.
+// Run tests each behaviour for IPv4 and IPv6, with the behaviours in parallel. The function with must call body with a
+// fresh Net, perhaps in a synctest bubble.
 func Run(t *testing.T, with func(t *testing.T, body func(t *testing.T, n Net))) {
 	for _, b := range slices.Concat(behaviours, muteBehaviours) {
 		t.Run(b.name, func(t *testing.T) {
@@ -237,8 +237,9 @@ func deleted(t *testing.T, n Net, addr netip.Addr) {
 	node := Start(t, a, holding(addr))
 	must(t, node.Claim(t.Context()))
 	var before uint64
-	// An address that is deleted between a look and its renewal is restored without an event. So it is deleted just after a
-	// renewal, and again if the machine was too slow for that.
+	// An address that is deleted after the Claimer has read the interface, but before it renews the lease, is restored
+	// without an event. So the test deletes the address just after a renewal, and repeats that if the machine was too
+	// slow.
 	Eventually(t, "the loss is reported", func() bool {
 		renewed := node.Status().Renewed
 		Eventually(t, "the lease is renewed", func() bool { return node.Status().Renewed.After(renewed) })
@@ -409,7 +410,7 @@ func announceRefused(t *testing.T, n Net, addr netip.Addr) {
 
 func closedUnder(t *testing.T, n Net, addr netip.Addr) {
 	node := Start(t, n.Host(), holding(addr))
-	if owner, err := node.Probe(t.Context()); owner != nil || err != nil { // so Run has begun
+	if owner, err := node.Probe(t.Context()); owner != nil || err != nil { // Probe waits until Run has begun
 		t.Errorf("Probe: %v, %v", owner, err)
 	}
 	must(t, node.Link.Close())
@@ -418,7 +419,7 @@ func closedUnder(t *testing.T, n Net, addr netip.Addr) {
 	}
 }
 
-// What changes when the kernel is mute and the Claimer answers.
+// muteBehaviours are mostly the behaviours that apply when the kernel is mute and the Claimer answers.
 var muteBehaviours = []behaviour{
 	{"a claimant answers for a muted address, and nobody does while it is quiet", answered},
 	{"who dies lets go at once though the address stays, and nobody sees it again", deadReleases},
@@ -436,8 +437,8 @@ var muteBehaviours = []behaviour{
 	{"Solicit makes others speak, and that is remembered by station", solicits},
 }
 
-// answerTo returns the answer to a question that waits only for vip.ProbeTime. A real host may stand still for as long,
-// so there the question is repeated.
+// answerTo calls ask, which waits only vip.ProbeTime for an answer, and returns that answer. A real machine may stall
+// for that long, so on a real host ask is repeated until there is an answer.
 func answerTo(t *testing.T, from Host, ask func() (net.HardwareAddr, error)) (mac net.HardwareAddr) {
 	t.Helper()
 	_, simulated := from.(*Station)
@@ -742,7 +743,8 @@ func deletedQuiet(t *testing.T, n Net, addr netip.Addr) {
 
 func foreign(t *testing.T, n Net, addr netip.Addr) {
 	a, client := n.Host(), n.Host()
-	for _, bits := range []int{addr.BitLen(), addr.BitLen() * 3 / 4} { // as keepalived leaves it, and as a network's configuration has it
+	// keepalived leaves an address with a full-length prefix; a static network configuration gives it a subnet.
+	for _, bits := range []int{addr.BitLen(), addr.BitLen() * 3 / 4} {
 		p := netip.PrefixFrom(addr, bits)
 		must(t, a.AddAddr(p))
 		cfg := Muted(t, a, addr)
