@@ -11,20 +11,20 @@ import (
 const (
 	// MaxEncoders bounds the responses that one event loop compresses at a time. Each takes 1 to 2 MB.
 	MaxEncoders = 32
-	// keptEncoders is how many encoders of each coding are kept for the next responses, since a new one costs
-	// more than a small response.
+	// keptEncoders is how many idle encoders of each coding are kept for reuse, since creating an encoder costs more
+	// than compressing a small response.
 	keptEncoders = 2
 )
 
-// window is how far back an encoder looks for repetitions. Twice as far would save 2 %, and cost as much more
-// memory.
-const window = 17 // bits
+// window is how far back an encoder looks for repetitions. Doubling it would make the output only 2 % smaller, and
+// would need twice the memory for the window.
+const window = 17 // as a power of two: 128 KiB
 
 // Encoders has the encoders of one event loop. The zero value is ready.
 type Encoders struct {
 	used int
 	free [codings][]*Encoder
-	out  []byte // the output of the encoder at work
+	out  []byte // the output of the latest Next or Last call; all encoders of the loop share this buffer
 }
 
 // Write implements io.Writer for encoders.
@@ -38,7 +38,7 @@ type Encoder struct {
 	coding   Coding
 	all      *Encoders
 	w        writer
-	buffered bool // something was written that has not come out yet
+	buffered bool // w has received input since its last Flush
 }
 
 type writer interface {
@@ -92,9 +92,9 @@ func (e *Encoder) Release() {
 	}
 }
 
-// Next takes a piece of the body, and returns the bytes to send. Often there are none while more pieces follow.
-// now makes it return everything that it has. The result is valid until the next call to an encoder of the same
-// loop.
+// Next takes a piece of the body, and returns the compressed bytes to send. The result is often empty, because the
+// encoder buffers its input. If now is true, the encoder flushes everything that it has buffered. The result is valid
+// until the next call to an encoder of the same loop.
 func (e *Encoder) Next(piece []byte, now bool) []byte {
 	e.all.out = e.all.out[:0]
 	if len(piece) > 0 {

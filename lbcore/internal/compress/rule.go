@@ -61,7 +61,8 @@ func New(codings, types []string, least int64) (*Rule, error) {
 	for _, t := range types {
 		p := pattern{begins: strings.HasSuffix(t, "*"), ends: strings.HasPrefix(t, "*")}
 		p.text = []byte(strings.ToLower(strings.TrimPrefix(strings.TrimSuffix(t, "*"), "*")))
-		if bytes.ContainsAny(p.text, "*; \t,") || t == "" || p.begins && p.ends && len(t) > 1 {
+		twoWildcards := p.begins && p.ends && len(t) > 1
+		if bytes.ContainsAny(p.text, "*; \t,") || t == "" || twoWildcards {
 			return nil, fmt.Errorf("media type %q: want one such as \"text/html\", \"text/*\" or \"*+json\"", t)
 		}
 		r.types = append(r.types, p)
@@ -78,7 +79,7 @@ type Head interface {
 	Field(i int) (name, value []byte)
 }
 
-// An ResponseHead is one from which field lines can be taken.
+// A ResponseHead is a Head whose field lines can be removed.
 type ResponseHead interface {
 	Head
 	Remove(i int)
@@ -87,7 +88,7 @@ type ResponseHead interface {
 // AcceptedEncoding returns the coding that the client prefers, according to its request: by the client's own weights (RFC
 // 9110, 12.5.3), and where these are equal, by the order of the rule.
 func (r *Rule) AcceptedEncoding(request Head) Coding {
-	var weights [codings]int // of each coding, plus 1; 0: the request does not name it
+	var weights [codings]int // the client's weight for each coding, plus 1; 0 if the request does not name the coding
 	others := 0
 	for i := range request.NumFields() {
 		name, value := request.Field(i)
@@ -122,8 +123,8 @@ func (r *Rule) AcceptedEncoding(request Head) Coding {
 	return best
 }
 
-// parseQuality returns the coding in an element of Accept-Encoding, and its weight in thousandths. If the element
-// cannot be read, the weight is 0. Then the client gets what every client can read.
+// parseQuality returns the coding in an element of Accept-Encoding, and its weight in thousandths. A malformed weight
+// counts as 0, which rules the coding out. That is safe, because every client can read an uncompressed body.
 func parseQuality(item []byte) (coding []byte, weight int) {
 	coding, parameter, hasParameter := bytes.Cut(item, []byte{';'})
 	coding = bytes.Trim(coding, " \t")
@@ -131,7 +132,13 @@ func parseQuality(item []byte) (coding []byte, weight int) {
 		return coding, 1000
 	}
 	q := bytes.Trim(parameter, " \t")
-	if len(q) < 3 || len(q) > len("q=0.000") || q[0]|0x20 != 'q' || q[1] != '=' || len(q) > 3 && q[3] != '.' || q[2] != '0' && q[2] != '1' {
+	isWeight := len(q) >= 3 && len(q) <= len("q=0.000") && q[0]|0x20 == 'q' && q[1] == '='
+	if !isWeight {
+		return coding, 0
+	}
+	startsWithZeroOrOne := q[2] == '0' || q[2] == '1'
+	lacksPoint := len(q) > 3 && q[3] != '.'
+	if !startsWithZeroOrOne || lacksPoint {
 		return coding, 0
 	}
 	for i, unit := 2, 1000; i < len(q); i++ {
@@ -153,9 +160,13 @@ var neverTypes = []string{"text/event-stream", "multipart/", "application/grpc"}
 // bodyDependentFields are fields that describe the exact bytes of the body, so compression would make them wrong.
 var bodyDependentFields = []string{"content-md5", "digest", "content-digest", "repr-digest", "content-range"}
 
-// Applies reports whether to compress the response for clients that accept that. length is its Content-Length, or -1.
+// Applies reports whether the response should be compressed for clients that accept compression. length is its
+// Content-Length, or -1.
 func (r *Rule) Applies(h Head, status int, length int64) bool {
-	if status < 200 || status == 204 || status == 205 || status == 206 || status == 304 || length >= 0 && length < max(r.minSize, 1) {
+	bodiless := status < 200 || status == 204 || status == 205 || status == 304
+	partial := status == 206
+	tooSmall := length >= 0 && length < max(r.minSize, 1)
+	if bodiless || partial || tooSmall {
 		return false
 	}
 	typed := false
@@ -196,8 +207,9 @@ func (r *Rule) matchesType(value []byte) bool {
 	return false
 }
 
-// EditHead changes the head of a response that fits, for a body in the coding c. It appends the field lines that the
-// head gains. With None, it only tells caches that other clients may get another body.
+// EditHead adapts the head of a response to which the rule applies, for a body in the coding c. It removes fields from
+// h, and appends the new field lines to dst. With None, it only adds Vary, which tells caches that other clients may
+// get another body.
 func EditHead(dst []byte, h ResponseHead, c Coding) []byte {
 	varies := false
 	for i := range h.NumFields() {
@@ -221,9 +233,9 @@ func EditHead(dst []byte, h ResponseHead, c Coding) []byte {
 	return dst
 }
 
-// EditNotModified is EditHead for a 304. A 304 is about the response that the client already has. If the client accepts a coding,
-// this response may have been compressed. The 304 names it by its validator, and a weak one stands for both
-// forms.
+// EditNotModified is EditHead for a 304, which refers to a response that the client already has. If the client accepts
+// a coding, that earlier response may have been compressed. So the ETag of the 304 is made weak: a weak ETag matches
+// both the compressed and the uncompressed form.
 func EditNotModified(dst []byte, h ResponseHead, accepted Coding) []byte {
 	for i := range h.NumFields() {
 		if name, value := h.Field(i); accepted != None && equalFold(name, "etag") {

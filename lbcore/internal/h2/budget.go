@@ -8,15 +8,16 @@ import (
 
 // A peer can cause work at little cost to itself. Such work is paid from budgets of the connection, which refill with time.
 //
-// Cancels: MaxStreams bounds the requests that backends work on, unless the client frees their places at once (rapid
-// reset, CVE-2023-44487). So a stream that is reset before its response pays for the part of minLife that it has not
-// lived. While this budget is spent, new streams are refused, which costs no backend anything, and the open ones go on.
-// A client whose deadlines pass looks the same as an attacker, and must not lose its other calls.
+// Cancels: MaxStreams bounds the requests that backends work on, unless the client resets each stream at once and opens
+// another (rapid reset, CVE-2023-44487). So a stream that is reset before its response pays for the part of minLife
+// that it has not lived. While this budget is spent, new streams are refused, which costs no backend anything, and the
+// open streams go on. The connection stays open, because a client whose calls time out looks the same as an attacker,
+// and must not lose its other calls.
 //
 // A peer that has spent one of the other budgets is disconnected with ENHANCE_YOUR_CALM (RFC 9113, 10.5).
 //
-// Refusals: this budget pays for the streams that were refused for that reason, or reset before they began. Only a
-// flood spends it.
+// Refusals: this budget pays for the streams that were refused because the cancel budget was spent, or that were reset
+// before they began. Only a flood uses it up.
 //
 // Errors: this budget pays for each stream that exceeds MaxStreams, or in which the peer breaks the rules.
 //
@@ -25,19 +26,19 @@ import (
 // little, since a peer that moves bodies sends many window updates.
 //
 // There are two more limits. A header block has bounds on its bytes and frames (CVE-2024-27316 and others, see
-// headers.go). And we read nothing from a peer while more than 64 KiB wait for it.
+// headers.go). And we read nothing from a peer while more than 64 KiB wait to be sent to it.
 const (
 	minLife      = 100 * time.Millisecond
-	cancelCost   = int64(minLife / time.Millisecond) // of a stream that is reset at once
+	cancelCost   = int64(minLife / time.Millisecond) // the tokens that a stream costs if it is reset at once
 	cancelBurst  = 500 * cancelCost                  // a browser that leaves a page resets a hundred streams at once
-	cancelRate   = 1000 * cancelCost                 // a second: as much as 100 places allow to streams that live for minLife
+	cancelRate   = 1000 * cancelCost                 // per second: 1000 streams, as many as 100 slots serve if each takes minLife
 	refusalBurst = 2000
-	refusalRate  = 10_000 // a second
+	refusalRate  = 10_000 // per second
 	errorBurst   = 500
-	errorRate    = 50 // a second
+	errorRate    = 50 // per second
 	frameBurst   = 2000
-	frameRate    = 100 // a second
-	frameGain    = 8   // for each frame that carries something
+	frameRate    = 100 // per second
+	frameGain    = 8   // tokens earned by each frame that carries a head or a part of a body
 )
 
 // budget is a token bucket.
@@ -48,7 +49,7 @@ type budget struct {
 
 func fullBudget(burst, rate int64) budget { return budget{tokens: burst, burst: burst, rate: rate} }
 
-// take spends n, and reports whether there were as many. Otherwise the rest is owed.
+// take spends n tokens, and reports whether the bucket had that many. If not, the balance becomes negative.
 func (b *budget) take(now time.Duration, n int64) bool {
 	passed := min(now-b.since, time.Hour) // the product below must not overflow
 	if gained := int64(passed) * b.rate / int64(time.Second); gained > 0 {
@@ -86,7 +87,7 @@ func (c *Conn) refuse(id uint32) *Error {
 	return c.spendRefusal()
 }
 
-// spendRefusal pays for a reset that concerns no backend.
+// spendRefusal pays for a refused or reset stream that causes no work for a backend.
 func (c *Conn) spendRefusal() *Error {
 	if !c.refusalBudget.take(c.now, 1) {
 		return c.flood("resets", "too many reset streams")

@@ -18,7 +18,7 @@ const (
 	maxFrame      = 16384     // the smallest SETTINGS_MAX_FRAME_SIZE (4.2), and the largest frame that we accept
 	frameHeader   = 9         // 4.1
 	maxStreamID   = 1<<31 - 1
-	tableSize     = 4096 // of the dynamic table, both ways (RFC 7541, 4.2)
+	tableSize     = 4096 // the size of HPACK's dynamic table, in both directions (RFC 7541, 4.2)
 )
 
 // Implementation constants.
@@ -49,8 +49,8 @@ type Config struct {
 	// StreamWindow and ConnWindow are how many bytes of bodies the peer may send ahead, 65535 to 2^31-1. A client
 	// may send only 65535 bytes of a request before Stream.Widen, so that many requests can wait.
 	StreamWindow, ConnWindow int32
-	// Growth returns by how many bytes the windows of all streams together may exceed StreamWindow now; nil: by none.
-	// ConnWindow grows with them, unless it is fixed.
+	// Growth returns by how many bytes the windows of all streams together may currently exceed StreamWindow. If it is
+	// nil, windows do not grow. ConnWindow grows with the streams' windows, unless FixedConnWindow is set.
 	Growth          func() int64
 	FixedConnWindow bool
 	// RTT is the round trip to the peer. If it is 0, it is the time from Start until the peer has acknowledged our SETTINGS.
@@ -73,8 +73,8 @@ func (e *Error) Error() string { return fmt.Sprintf("h2: %s (%s)", e.Reason, e.C
 
 // Conn is one HTTP/2 connection, of either side.
 type Conn struct {
-	// Out has the bytes that wait to be sent. The sender removes bytes from its front, and may replace an empty
-	// one by a larger buffer.
+	// Out has the bytes that wait to be sent. The owner removes the bytes that it has sent from the front. While Out is
+	// empty, the owner may replace it by a larger buffer.
 	Out []byte
 	// Stats only grow.
 	Stats Stats
@@ -88,7 +88,7 @@ type Conn struct {
 
 	streams  map[uint32]*Stream
 	lastPeer uint32 // the highest stream that the client has opened
-	nextID   uint32 // of the next stream that we open
+	nextID   uint32 // the id of the next stream that we open
 	resets   [resetsKept]uint32
 	nextRst  int
 
@@ -97,35 +97,35 @@ type Conn struct {
 	enc    *hpack.Encoder
 	encBuf bytes.Buffer
 
-	sendWindow int64 // of the connection
+	sendWindow int64 // how many bytes of bodies the peer's connection window still lets us send
 	recvWindow int64
 	unreturned int64         // bytes that were passed on, but not yet given back to the peer's window
-	growth     int64         // of the windows of all streams
+	growth     int64         // the sum of tuning.growth over all streams
 	rtt        time.Duration // 0: not known yet
 	peer       peerSettings
 
 	pace  pace
 	fill  int  // how far streams may fill Out
-	turns uint // that Writable has given
+	turns uint // how many streams Writable has returned; see fairTurns
 
 	preface        int  // bytes of the client's preface that have come
 	gotSettings    bool // the peer's SETTINGS have come
 	messageEnded   bool // see MessageEnded
-	shuttingDown   bool // GOAWAY was sent: new streams are still served
-	goAwaySent     bool // GOAWAY with the last stream was sent
+	shuttingDown   bool // a GOAWAY was sent; new streams are still served until goAwaySent
+	goAwaySent     bool // the final GOAWAY, which names the last stream, was sent
 	goAwayReceived bool // the peer has sent GOAWAY
 
-	waiting  []*Stream         // for a window or room; the longest wait comes first
+	waiting  []*Stream         // streams that wait for the connection's window or for room in Out, oldest first
 	lost     []*Stream         // see Lost
 	late     []*Stream         // see Late
 	free     []*Stream         // ended streams, to be used again
-	text     []byte            // room for the head that is being made
+	text     []byte            // a scratch buffer for the head that is being built
 	interned map[string]string // names and values that were sent lately, so that each string is made only once
 
 	cancelBudget, refusalBudget, errorBudget, frameBudget budget
 }
 
-// peerSettings are the peer's (6.5.2).
+// peerSettings are the values from the peer's SETTINGS frames (RFC 9113, 6.5.2).
 type peerSettings struct {
 	window  int64
 	frame   int
@@ -190,7 +190,7 @@ func (o *output) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Streams is the number of those that are open.
+// Streams returns the number of open streams.
 func (c *Conn) Streams() int { return len(c.streams) }
 
 // GotSettings reports whether the peer's SETTINGS have come.
@@ -226,7 +226,7 @@ func (c *Conn) Next(now time.Duration, in []byte) (n int, s *Stream, err *Error)
 		return 0, nil, nil
 	}
 	kind, flags := http2.FrameType(in[3]), http2.Flags(in[4])
-	if kind != http2.FrameContinuation { // HEADERS has the flag at the same place as DATA
+	if kind != http2.FrameContinuation { // END_STREAM is the same bit in HEADERS and in DATA
 		c.messageEnded = (kind == http2.FrameData || kind == http2.FrameHeaders) && flags.Has(http2.FlagDataEndStream)
 	}
 	c.in.Reset(in[:n])
@@ -364,7 +364,9 @@ func (c *Conn) received(n int) *Error {
 	if c.recvWindow -= int64(n); c.recvWindow < 0 {
 		return c.fail(http2.ErrCodeFlowControl, "more than the connection's window")
 	}
-	c.credit(0) // if these bytes wait for a backend, nothing else may ever return what was passed on before
+	// The window has shrunk, so a WINDOW_UPDATE for earlier bytes may be due now. Check here: if the new bytes have to
+	// wait for a backend, there may be no later call of credit.
+	c.credit(0)
 	return nil
 }
 
@@ -376,8 +378,9 @@ func (c *Conn) firstWindow() int32 {
 	return c.cfg.StreamWindow
 }
 
-// credit records that n bytes were passed on, so the peer may send as many again. The peer is told once that would
-// double its window. A fixed threshold might never be reached, since streams that wait hold a part of the window.
+// credit records that n bytes were passed on, so the peer may send as many again. The WINDOW_UPDATE is sent once it
+// would at least double the peer's remaining window. A fixed threshold might never be reached, since the unread bytes
+// of waiting streams occupy a part of the window.
 func (c *Conn) credit(n int) {
 	c.unreturned += int64(n)
 	if c.unreturned > 0 && c.unreturned >= c.recvWindow {
@@ -387,7 +390,7 @@ func (c *Conn) credit(n int) {
 	}
 }
 
-// credit does the same for the stream and its connection.
+// credit returns n bytes to the receive windows of both the stream and its connection.
 func (s *Stream) credit(n int) {
 	s.c.credit(n)
 	if s.recvEnded || s.closed {
@@ -461,7 +464,7 @@ func (s *Stream) wait() {
 	s.blocked = true
 	if s.sendWindow > 0 || !s.headSent {
 		s.queue()
-	} // otherwise it waits for its own window
+	} // otherwise unblock queues the stream when its own window opens
 }
 
 // unblock lets a stream wait for its turn once its own window is open.
@@ -492,7 +495,7 @@ func (c *Conn) Writable() *Stream {
 		c.waiting = slices.Delete(c.waiting, i, i+1)
 		s.queued = false
 		if s.headSent && s.sendWindow <= 0 {
-			continue // its window has shrunk, so the stream waits for that again
+			continue // the stream's own window has shrunk; unblock queues the stream when it opens again
 		}
 		s.blocked = false
 		c.turns++
@@ -512,8 +515,8 @@ func (c *Conn) forget(s *Stream) {
 // shutdownPing marks the PING that goes with the first GOAWAY. Its response shows that the peer has read the GOAWAY.
 var shutdownPing = [8]byte{'g', 'o', 'o', 'd', ' ', 'b', 'y', 'e'}
 
-// BeginShutdown asks the client to open no more streams. Those that are on their way are still served (RFC 9113,
-// 6.8), until the response to a PING comes or Leave is called.
+// BeginShutdown asks the client to open no more streams. Streams that are already on their way are still served (RFC
+// 9113, 6.8), until the client has answered a PING or GoAway is called.
 func (c *Conn) BeginShutdown() {
 	if c.shuttingDown || !c.cfg.Server {
 		return
@@ -532,7 +535,7 @@ func (c *Conn) GoAway() {
 	_ = c.fr.WriteGoAway(c.lastPeer, http2.ErrCodeNo, nil)
 }
 
-// ShuttingDown reports whether BeginShutdown or Leave was called.
+// ShuttingDown reports whether BeginShutdown or GoAway was called.
 func (c *Conn) ShuttingDown() bool { return c.shuttingDown }
 
 // Finished reports whether one side has sent GOAWAY and no stream is open.

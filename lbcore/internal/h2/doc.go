@@ -6,12 +6,12 @@
 //
 // # Use
 //
-// [Conn.Next] takes one frame that the peer has sent, and says which stream it has changed. [Stream.Read]
-// returns the peer's message as HTTP/1.1 text, with a chunked body if there was no Content-Length.
-// [Stream.Write] takes our message in the same form, as far as the peer's windows and the room in [Conn.Out]
-// allow; [Conn.Writable] tells which stream may go on. The owner must send the bytes in Conn.Out. The side that
-// connects makes streams by [Conn.Open]. HTTP/1.1 has no trailers after a body with a length, so these take
-// [Stream.KeepTrailers] and [Stream.EndWith].
+// [Conn.Next] takes one frame that the peer has sent, and says which stream it has changed. [Stream.Read] returns the
+// peer's message as HTTP/1.1 text, with a chunked body if there was no Content-Length. [Stream.Write] takes our message
+// in the same form, as far as the peer's windows and the room in [Conn.Out] allow; [Conn.Writable] tells which stream
+// may go on. The owner must send the bytes in Conn.Out. The side that connects makes streams by [Conn.Open]. HTTP/1.1
+// cannot express trailers after a body with a Content-Length. To receive such trailers, call [Stream.KeepTrailers]; to
+// send them, call [Stream.EndWith].
 //
 // # Promises
 //
@@ -21,9 +21,9 @@
 //     package http1 after that.
 //   - Real flow control: bytes of a body are given back to a window when they were passed on, not when they
 //     came. So a connection can make us hold no more than its window, and 64 KiB of frames to be sent.
-//   - Windows grow with the distance (window.go), and urgent responses overtake others (priority.go, pace.go).
+//   - Windows grow with the round-trip time (window.go), and urgent responses overtake others (priority.go, pace.go).
 //   - A header block is decoded as it comes, and never yields more than the limits allow.
-//   - Fields with secrets are never put into the shared table of the other side (RFC 7541, 7.1.3).
+//   - Fields with secrets are never put into the peer's HPACK table (RFC 7541, 7.1.3).
 //   - A peer that causes too much work is held back or disconnected (budget.go).
 //
 // # Not here

@@ -11,23 +11,24 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
-// maxContinuations bounds the CONTINUATION frames of one header block, like nghttp2's limit of 8 and Envoy's.
-// Each frame costs little, but without an end the block would never be judged (CVE-2024-27316 and others).
+// maxContinuations bounds the CONTINUATION frames of one header block, like nghttp2's limit of 8 and Envoy's. Each
+// frame costs little, but a peer could send them for ever, and a block is validated only at its end (CVE-2024-27316 and
+// others).
 const maxContinuations = 16
 
 // block is the header block that is coming in: HEADERS, and CONTINUATION until its end. No other frame comes
 // between.
 type block struct {
 	id     uint32
-	s      *Stream // nil: a new one
+	s      *Stream // nil if the block opens a new stream, or is dropped
 	ended  bool    // END_STREAM
 	fields []hpack.HeaderField
 	list   int // size of the fields, as SETTINGS_MAX_HEADER_LIST_SIZE counts it
 	raw    int // bytes of the block
 	frames int
-	large  bool // beyond the limit: nothing more is kept
-	drop   bool // decoded only to keep the table right: 4.3
-	self   bool // depends on itself (5.3.1 of RFC 7540)
+	large  bool // the fields exceed Config.HeaderList, so further fields are not kept
+	drop   bool // the block is decoded only to keep the HPACK table in sync (RFC 9113, 4.3)
+	self   bool // the stream names itself as its priority dependency, which is an error (RFC 7540, 5.3.1)
 }
 
 // emit is called with each field that was decoded.
@@ -55,7 +56,7 @@ func (c *Conn) headers(f *http2.HeadersFrame) (*Stream, *Error) {
 		b.drop = true
 	case c.cfg.Server && id%2 == 1 && id > c.lastPeer:
 		if c.goAwaySent {
-			b.drop = true // the peer was told that this is too late
+			b.drop = true // our final GOAWAY has told the peer that new streams are not served
 		} else {
 			c.lastPeer = id
 		}
@@ -77,11 +78,11 @@ func (c *Conn) continuation(f *http2.ContinuationFrame) (*Stream, *Error) {
 	return c.fragment(f.HeaderBlockFragment(), f.HeadersEnded())
 }
 
-// fragment decodes a part of the block. At the end of the block, it judges the whole.
+// fragment decodes a part of the header block. After the last part, it passes the block to finishBlock.
 func (c *Conn) fragment(p []byte, ended bool) (*Stream, *Error) {
 	b := &c.block
-	// Fields beyond the limit must be decoded too, or the table would differ from the peer's. But this has a
-	// limit as well.
+	// Fields beyond Config.HeaderList must be decoded too, or our HPACK table would differ from the peer's. To bound
+	// that work, a far larger block ends the connection.
 	if b.raw += len(p); b.raw > 4*c.cfg.HeaderList {
 		return nil, c.flood("headers", "header block too large")
 	}
@@ -123,8 +124,7 @@ func (c *Conn) finishBlock(b *block) (*Stream, *Error) {
 	return c.onResponse(b)
 }
 
-// keepText keeps the memory of a head's text for the next one. The text itself was copied, or will be copied
-// before that.
+// keepText keeps the buffer of a head's text for building the next head. The caller must copy the text before then.
 func (c *Conn) keepText(text []byte) {
 	if cap(text) <= keptText {
 		c.text = text[:0]
@@ -209,7 +209,8 @@ func (c *Conn) malformed(b *block, reason string) (*Stream, *Error) {
 	return c.streamError(b.id, http2.ErrCodeProtocol)
 }
 
-// What a malformed message has (RFC 9113, 8.1.1). The peer is not told.
+// The reasons why a message is malformed (RFC 9113, 8.1.1), worded to follow "the message has". They are not sent to
+// the peer.
 const (
 	badName       = "a header name with a capital letter or a forbidden character"
 	badValue      = "a control character in the header "
@@ -226,8 +227,9 @@ const (
 	badTrailers   = "trailers that are too large, or do not end it"
 )
 
-// repairResponse does for a backend's fields what package http1 does. It also drops those that concern a connection
-// of HTTP/1.1, as some servers copy them from their app. They mean nothing here.
+// repairResponse replaces control characters in a backend's field values by spaces, as package http1 does. It also
+// drops the connection-specific fields of HTTP/1.1, which some servers copy from their app although they mean nothing
+// in HTTP/2.
 func repairResponse(fields []hpack.HeaderField) []hpack.HeaderField {
 	for i, f := range fields {
 		if !validValue(f.Value) && f.Name != "content-length" {
@@ -313,8 +315,9 @@ func validName(name string) bool {
 	return name != ""
 }
 
-// validValue wants no control byte. White space around a value is an error as well (8.2.1), but grpc-go sends it if the
-// message of an error ends with a space. It does no harm, since package http1 trims all values.
+// validValue reports whether v is free of control bytes other than tab. It accepts white space around the value, which
+// RFC 9113, 8.2.1 forbids, because grpc-go sends that if an error message ends with a space. It does no harm, since
+// package http1 trims all values.
 func validValue(v string) bool {
 	for i := range len(v) {
 		if c := v[i]; c < ' ' && c != '\t' || c == 0x7f {
@@ -324,12 +327,12 @@ func validValue(v string) bool {
 	return true
 }
 
-// pseudoFields are those of a request (8.3.1) or a response (8.3.2).
+// pseudoFields are the pseudo-header fields of a request (8.3.1) or a response (8.3.2). An absent field is nil.
 type pseudoFields struct {
 	method, scheme, authority, path, status *string
 }
 
-// pseudo picks them out. Each may stand once, and before all other fields.
+// pseudo extracts the pseudo-header fields. Each may occur only once, and only before all other fields.
 func pseudo(fields []hpack.HeaderField) (p pseudoFields, reason string) {
 	behind := false
 	for i := range fields {
@@ -366,7 +369,8 @@ func pseudo(fields []hpack.HeaderField) (p pseudoFields, reason string) {
 	return p, ""
 }
 
-// visible wants what can stand in a start line. Package http1 judges the bytes that are not ASCII.
+// visible reports whether s is free of spaces and control bytes, so that it can be part of an HTTP/1.1 start line.
+// Bytes that are not ASCII are left for package http1 to check.
 func visible(s string) bool {
 	for i := range len(s) {
 		if s[i] <= ' ' || s[i] == 0x7f {
@@ -430,7 +434,8 @@ func requestText(dst []byte, fields []hpack.HeaderField, ended bool) (text []byt
 	return append(dst, "\r\n"...), m, ""
 }
 
-// authority is that of the request, which Host may only repeat (8.3.1).
+// authority returns the request's host, from :authority or Host. If there are several such fields, they must agree
+// (8.3.1).
 func authority(fields []hpack.HeaderField, pseudo *string) (host, reason string) {
 	some := pseudo != nil
 	if some {
@@ -448,7 +453,7 @@ func authority(fields []hpack.HeaderField, pseudo *string) (host, reason string)
 	return host, ""
 }
 
-// responseText makes the HTTP/1.1 head of a response; headOnly says that it is to HEAD.
+// responseText makes the HTTP/1.1 head of a response; headOnly says that it answers a HEAD request.
 func responseText(dst []byte, fields []hpack.HeaderField, ended, headOnly bool) (text []byte, m message, reason string) {
 	p, reason := pseudo(fields)
 	switch {
@@ -497,5 +502,5 @@ func trailerText(fields []hpack.HeaderField) (text []byte, reason string) {
 	return text, reason
 }
 
-// maxTrailers is what package http1 takes.
+// maxTrailers bounds the text of trailers, in bytes. It is a little below the limit of package http1.
 const maxTrailers = 8000

@@ -2,16 +2,17 @@ package h2
 
 import "time"
 
-// No stream can overtake bytes that are in Out or in the kernel. So few should wait there on a slow line, while a fast one
-// needs many, or each would cost more.
+// An urgent stream cannot overtake bytes that are already in Out or in the kernel's send buffer. So on a slow link, few
+// bytes should be queued there. A fast link needs a longer queue, because small writes cost more per byte.
 const (
 	pacePeriod = 100 * time.Millisecond
-	// aheadTime is for how long the bytes that wait should keep the line busy, at most.
+	// aheadTime is the longest time that the link should need to send the queued bytes.
 	aheadTime = 50 * time.Millisecond
 	minAhead  = 16 << 10
 	// paceFrom is how much a connection may send before it is paced. Until then Out is the only bound.
 	paceFrom = 16 << 10
-	// maxFill is how far streams fill Out. The rest is for control frames, so that a slow reader is still heard.
+	// maxFill is how far streams may fill Out. The rest is reserved for control frames. The owner stops reading at
+	// MaxOut, so without this reserve it would not read the frames of a peer that downloads slowly.
 	maxFill = MaxOut - 1<<10
 )
 
@@ -22,8 +23,9 @@ type pace struct {
 	sent  uint64 // Conn.Sent at that time
 }
 
-// Pace adapts Out to the speed of the line. It returns how many unsent bytes the kernel should hold, and whether that is
-// new. It grows no further than most. Call it before Out is sent.
+// Pace adapts the fill limit of Out to the speed of the link. It returns how many unsent bytes the kernel should hold,
+// and whether that number has changed. The number stops doubling once it has reached most. Call Pace before Out is
+// sent.
 func (c *Conn) Pace(now time.Duration, most int) (ahead int, changed bool) {
 	p := &c.pace
 	if c.Sent < paceFrom {

@@ -7,12 +7,13 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// Among the streams that wait to send, the most urgent goes first (RFC 9218). Equally urgent ones take turns, even if they
-// are not "incremental": a client asks before it knows that a response is huge.
+// Among the streams that wait to send, the most urgent goes first (RFC 9218). Equally urgent streams take turns, even
+// if they are not marked "incremental": the client chooses the priority before it knows that a response is huge, and
+// such a response would block the others.
 const (
-	defaultUrgency = 3 // of 0, the most urgent, to 7
-	// urgentBytes is how much of a response may be more urgent than the default. A download that begins with a click has
-	// the urgency of a page.
+	defaultUrgency = 3 // urgencies range from 0, the most urgent, to 7
+	// urgentBytes is how much of a response may be sent with more than the default urgency. Browsers give a download
+	// that begins with a click the urgency of a page, and it must not hold up everything else.
 	urgentBytes = 1 << 20
 	// One turn in fairTurns goes to the stream that has waited longest, so that no backend waits for ever.
 	fairTurns = 16
@@ -40,14 +41,15 @@ func urgencyOf(fields []hpack.HeaderField) uint8 {
 	return defaultUrgency
 }
 
-// reprioritize ignores a stream that is not open.
+// reprioritize applies a client's PRIORITY_UPDATE frame. It ignores a frame for a stream that is not open.
 func (c *Conn) reprioritize(f *http2.PriorityUpdateFrame) {
 	if s := c.streams[f.PrioritizedStreamID]; s != nil && c.cfg.Server {
 		s.urgency = parseUrgency(f.Priority)
 	}
 }
 
-// rank is lower for a stream that goes earlier. A message that has not begun may well be small.
+// rank is lower for a stream that goes earlier. At equal urgency, a stream that has sent none of its body goes first,
+// because that body may well be small.
 func (s *Stream) rank() uint8 {
 	switch {
 	case s.sent == 0:
@@ -63,7 +65,7 @@ func (c *Conn) nextTurn() int {
 	best := -1
 	for i, s := range c.waiting {
 		switch {
-		case s.headSent && c.sendWindow <= 0: // only a head needs no window
+		case s.headSent && c.sendWindow <= 0: // the connection's window is used up, so only heads can be sent
 		case c.turns%fairTurns == fairTurns-1:
 			return i
 		case best < 0 || s.rank() < c.waiting[best].rank():

@@ -6,8 +6,9 @@ const blockSize = 2 * maxFrame
 
 var spareBlocks = sync.Pool{New: func() any { return new([blockSize]byte) }}
 
-// queue holds the bytes of a body until they are read. A window may have megabytes, and to grow one slice that far
-// would hold up the loop. So only the first block grows as needed, and the rest waits in blocks of a fixed size.
+// queue holds the bytes of a body until they are read. A flow-control window may allow megabytes, and growing one slice
+// that far would stall the event loop. So only the first block grows as needed, and the rest waits in blocks of a fixed
+// size.
 type queue struct {
 	first []byte
 	off   int // how much of first was read

@@ -35,14 +35,14 @@ type Stream struct {
 	sendEnded   bool // END_STREAM was sent
 	closed      bool
 	closeCalled bool          // Close was called: the stream only waits for its end
-	late        bool          // is in Conn.late
+	late        bool          // the stream is in Conn.late
 	code        http2.ErrCode // why the peer has reset it
 	wasReset    bool
 	refused     bool   // the peer has not processed it
 	flaw        string // see Flaw
 
 	sendWindow, recvWindow, unreturned int64
-	narrow                             bool // a client's stream has only its first window: see Widen
+	narrow                             bool // the client has only the stream's initial window so far; see Widen
 	blocked, queued                    bool
 
 	tuning tuning
@@ -55,7 +55,7 @@ type Stream struct {
 	req      http1.Request
 	resp     http1.Response
 	body     http1.BodyReader
-	held     bool   // its end waits for EndWith
+	held     bool   // END_STREAM is held back until EndWith is called
 	trailers []byte // from EndWith
 }
 
@@ -73,14 +73,15 @@ func (c *Conn) newStream(id uint32) *Stream {
 	return s
 }
 
-// Gone replaces a stream after its Close, because its memory may belong to another stream by then. It does
-// nothing.
+// Gone is a placeholder for a closed stream. After Close, the owner replaces its pointer by Gone, because the stream's
+// memory may be reused for another stream. Closing Gone does nothing.
 var Gone = &Stream{closed: true, closeCalled: true}
 
 // recycle keeps the memory of a stream that has ended and is no longer used.
 func (s *Stream) recycle() {
 	c := s.c
-	if !s.closed || !s.closeCalled || s.late || c.block.s == s || len(c.free) >= keptStreams {
+	inUse := !s.closed || !s.closeCalled || s.late || c.block.s == s
+	if inUse || len(c.free) >= keptStreams {
 		return
 	}
 	src := inbound{kept: s.src.kept[:0], body: s.src.body}
@@ -95,7 +96,8 @@ func (s *Stream) recycle() {
 // unsent is set in the id of a stream that we have opened, until its head is sent. No frame can name such an id.
 const unsent = 1 << 31
 
-// Open opens a stream for a request. It returns nil if the peer takes no more now, or none at all.
+// Open opens a stream for a request. It returns nil if the peer's limit of streams is reached, the peer has sent
+// GOAWAY, or the stream ids are used up.
 func (c *Conn) Open() *Stream {
 	if !c.CanOpen() {
 		return nil
@@ -114,7 +116,7 @@ func (s *Stream) assignID() {
 	c.streams[s.id] = s
 }
 
-// CanOpen reports whether Open would make one.
+// CanOpen reports whether Open would return a stream.
 func (c *Conn) CanOpen() bool {
 	open := uint32(len(c.streams)) // each of them may still need an id
 	return !c.goAwayReceived && open < c.peer.streams && c.nextID+2*open < maxStreamID
@@ -126,14 +128,15 @@ func (s *Stream) Ended() bool { return s.recvEnded }
 // Reset reports whether the stream was ended too early. refused says that the peer has certainly not processed it.
 func (s *Stream) Reset() (reset, refused bool) { return s.wasReset, s.refused }
 
-// Flaw says what the peer's message has, if the stream was reset because of that. It names no value.
+// Flaw says what is wrong with the peer's message, if the stream was reset because the message is malformed. The text
+// never contains the value of a field.
 func (s *Stream) Flaw() string { return s.flaw }
 
-// Code is that of the peer's RST_STREAM.
+// Code returns the error code of the peer's RST_STREAM.
 func (s *Stream) Code() http2.ErrCode { return s.code }
 
-// idle reports whether the stream was not opened yet. After Leave a client may have opened streams that we have ignored, and
-// their frames are no error (RFC 9113, 6.8).
+// idle reports whether the stream has not been opened yet. After GoAway, a client may have opened streams that we have
+// ignored. They do not count as idle, because their frames are no error (RFC 9113, 6.8).
 func (c *Conn) idle(id uint32) bool {
 	if c.cfg.Server {
 		return id%2 == 0 || id > c.lastPeer && !c.goAwaySent
@@ -163,13 +166,15 @@ func (c *Conn) data(f *http2.DataFrame) (*Stream, *Error) {
 			return nil, c.spend()
 		}
 		c.sendReset(f.StreamID, http2.ErrCodeStreamClosed)
-		return nil, c.spendRefusal() // it may be one of more refused streams than are remembered
+		return nil, c.spendRefusal() // we may have refused this stream: c.resets remembers only the latest resets
 	}
 	if s.recvWindow -= int64(size); s.recvWindow < 0 {
 		c.credit(size)
 		return c.streamError(s.id, http2.ErrCodeFlowControl)
 	}
-	if padding := size - len(data); padding > 0 { // it is not passed on, and does not show that anything reads the stream
+	// Padding is never passed on, so its share of the windows is returned at once. This bypasses Stream.credit, which
+	// is for bytes that the owner has read.
+	if padding := size - len(data); padding > 0 {
 		c.credit(padding)
 		if !f.StreamEnded() && !s.closeCalled {
 			_ = c.fr.WriteWindowUpdate(s.id, uint32(padding))
@@ -183,7 +188,7 @@ func (c *Conn) data(f *http2.DataFrame) (*Stream, *Error) {
 	case !s.gotHead:
 		c.credit(len(data))
 		return c.streamError(s.id, http2.ErrCodeProtocol)
-	case s.closeCalled: // the stream's own window stays closed
+	case s.closeCalled: // nobody reads the data: return it to the connection's window, but not to the stream's
 		c.credit(len(data))
 		s.end(f.StreamEnded())
 		return nil, nil
@@ -217,8 +222,9 @@ func (s *Stream) close() {
 	s.recycle()
 }
 
-// Widen opens the rest of a client's window for the stream. Call it when the request no longer waits for a backend. The
-// connection's window then has room for many requests that wait.
+// Widen raises the client's window for this stream from the initial size to Config.StreamWindow. Call it when the
+// request no longer waits for a backend. Until then the small window keeps waiting requests from using up the
+// connection's window.
 func (s *Stream) Widen() {
 	if s.narrow {
 		s.narrow = false
@@ -303,20 +309,21 @@ func (s *Stream) Close(code http2.ErrCode) {
 		s.c.late, s.late = append(s.c.late, s), true
 		return
 	case s.sendEnded && s.src.complete():
-		return // only the mark of its end is still to come
+		return // only the peer's END_STREAM is still to come
 	}
-	if s.id&unsent == 0 { // otherwise the peer does not know it
+	if s.id&unsent == 0 { // the peer does not know a stream whose head was never sent
 		s.c.sendReset(s.id, code)
 	}
 	s.close()
 }
 
-// Late returns how many streams wait for ResetLate. Their responses are whole, and the rest of their requests is
-// not needed. That rest may be only END_STREAM, which a client could hold back for ever.
+// Late returns how many streams wait for ResetLate. These streams have sent their whole response, but the client has
+// not ended its request. The rest of the request is not needed. It may be only END_STREAM, which a client could hold
+// back for ever.
 func (c *Conn) Late() int { return len(c.late) }
 
-// ResetLate resets the first n of these streams, with NO_ERROR (8.1). Some clients lose the response if the reset
-// comes right after it.
+// ResetLate resets the first n of the streams that Late counts, with NO_ERROR (8.1). The reset is delayed in this way
+// because some clients lose a response if a reset follows it at once.
 func (c *Conn) ResetLate(n int) {
 	for _, s := range c.late[:n] {
 		s.late = false
@@ -334,22 +341,22 @@ func (c *Conn) ResetLate(n int) {
 type message struct {
 	headOnly bool  // a request is HEAD
 	interim  bool  // a response is not the final one
-	length   int64 // of the body, as Content-Length says; -1: it does not say
-	bodiless bool  // it has no body, whatever length it names
+	length   int64 // the value of Content-Length, or -1 if there is none
+	bodiless bool  // the response has no body, whatever its Content-Length says
 }
 
 // inbound holds a message of the peer, to be read as HTTP/1.1 text.
 type inbound struct {
-	kept    []byte // memory for the first head
+	kept    []byte // a reusable buffer for head
 	head    []byte // text that waits: the head, or the end of the body
 	body    queue
 	chunked bool
 	trailed bool  // see Stream.KeepTrailers
-	left    int64 // of a body with a length, still to come; -1 without
+	left    int64 // bytes of the body that are still to come according to Content-Length; -1 if chunked
 	ended   bool  // the peer's message is complete
 	begun   bool
 	tail    []byte // trailers, as field lines
-	closed  bool   // the end of the body is in head
+	closed  bool   // the text that ends the body has been put into head, or is no longer wanted
 }
 
 // chunkFrame is the room for the framing of a chunk.
@@ -396,7 +403,7 @@ func (s *inbound) finish(trailers []byte) bool {
 	return true
 }
 
-// complete reports whether the message is whole, except perhaps for the mark of its end.
+// complete reports whether the whole message has arrived, except perhaps for END_STREAM.
 func (s *inbound) complete() bool { return s.begun && (s.ended || !s.chunked && s.left == 0) }
 
 // pending reports whether there is something to read.
@@ -404,7 +411,7 @@ func (s *inbound) pending() bool {
 	return len(s.head) > 0 || s.unread() > 0 || s.endIsDue()
 }
 
-// endIsDue reports whether the message has ended, and its text has yet to say so.
+// endIsDue reports whether the message has ended, but read has yet to produce the last chunk or the trailers.
 func (s *inbound) endIsDue() bool { return (s.chunked || s.trailed) && s.ended && !s.closed }
 
 // read fills buf with text. body is how many of its bytes belong to the peer's body.
@@ -470,19 +477,20 @@ func (s *inbound) appendEnd(dst []byte) []byte {
 	return append(dst, "\r\n"...)
 }
 
-// KeepTrailers is for a message of the peer that has a length, whose text would end with the body. It makes Read go on with
-// the trailers and an empty line, as [http1.BodyReader.ExpectTrailers] wants them. If the message has already ended without
-// trailers, KeepTrailers changes nothing and returns false.
+// KeepTrailers is for a message of the peer that has a Content-Length, whose HTTP/1.1 text would end with the body. It
+// makes Read go on with the trailers and an empty line, as [http1.BodyReader.ExpectTrailers] expects. If the message
+// has already ended without trailers, KeepTrailers changes nothing and returns false.
 func (s *Stream) KeepTrailers() bool {
 	s.src.trailed = !s.src.ended || len(s.src.tail) > 0
 	return s.src.trailed
 }
 
-// HoldEnd is for a message of ours that has a length. It keeps the stream open after the body, until EndWith is called.
+// HoldEnd is for a message of ours that has a Content-Length. It holds END_STREAM back after the body, until EndWith is
+// called.
 func (s *Stream) HoldEnd() { s.held = true }
 
-// EndWith gives a message of ours that has a length its trailers, as field lines. There may be none. They are sent
-// after the body, which need not have been written yet.
+// EndWith sets the trailers, as field lines, of a message of ours that has a Content-Length. trailers may be empty.
+// They are sent after the body, which need not have been written yet.
 func (s *Stream) EndWith(trailers []byte) {
 	s.held, s.trailers = false, trailers
 	s.endIfWhole()
@@ -505,9 +513,9 @@ func (s *Stream) Buffered() (unread, memory int) { return s.src.unread(), s.src.
 // Readable reports whether Read would give something.
 func (s *Stream) Readable() bool { return s.src.pending() }
 
-// Write takes our message as HTTP/1.1 text, and returns how many bytes it took. If that is less than all, the
-// stream must wait until Conn.Writable returns it. A head must come whole. ok is false if p is no such text, or
-// goes beyond the message. Then the stream must be closed.
+// Write takes our message as HTTP/1.1 text, and returns how many bytes it took. If that is less than all, the stream
+// must wait until Conn.Writable returns it. A head must be passed in one piece. ok is false if p is not valid HTTP/1.1,
+// or goes beyond the end of the message. Then the stream must be closed.
 func (s *Stream) Write(p []byte) (n int, ok bool) {
 	for n < len(p) {
 		switch {
@@ -563,7 +571,8 @@ func (s *Stream) writeHead(p []byte) (n int, ok bool) {
 		s.assignID()
 	}
 	s.headSent = final
-	ends := final && (body.Kind == http1.None || body.Kind == http1.Length && body.Length == 0 && s.endsWithBody())
+	emptyBody := body.Kind == http1.Length && body.Length == 0
+	ends := final && (body.Kind == http1.None || emptyBody && s.endsWithBody())
 	c.writeBlock(s.id, ends)
 	if !final {
 		return n, true
@@ -632,7 +641,7 @@ func (c *Conn) intern(b []byte) string {
 	return s
 }
 
-// field encodes a field. Fields with secrets stay out of the table. Otherwise an attacker who can send other
+// field encodes a field. Fields with secrets stay out of the HPACK table. Otherwise an attacker who can send other
 // fields on the same connection could guess them (RFC 7541, 7.1).
 func (c *Conn) field(name, value string) {
 	f := hpack.HeaderField{Name: name, Value: value}
@@ -660,7 +669,8 @@ func (c *Conn) writeBlock(id uint32, ends bool) {
 	}
 }
 
-// writeBody sends the part of the body that p has, as far as there is room. n is 0 if there is none.
+// writeBody sends the part of the body that is in p, as far as the windows and Out have room. n is 0 if there is no
+// room.
 func (s *Stream) writeBody(p []byte) (n int, ok bool) {
 	b := &s.body
 	for n < len(p) && !b.Done() {
@@ -690,10 +700,10 @@ func (s *Stream) writeBody(p []byte) (n int, ok bool) {
 	return n, true
 }
 
-// endsWithBody reports whether nothing follows a body with a length.
+// endsWithBody reports whether a message with a Content-Length ends with its body, that is, no trailers can follow.
 func (s *Stream) endsWithBody() bool { return !s.held && len(s.trailers) == 0 }
 
-// lengthKnown reports whether the body's last byte can be known as such.
+// lengthKnown reports whether our message has a Content-Length, so that the last byte of its body can be recognized.
 func (s *Stream) lengthKnown() bool {
 	if s.c.cfg.Server {
 		return s.resp.Body.Kind == http1.Length
@@ -701,10 +711,12 @@ func (s *Stream) lengthKnown() bool {
 	return s.req.Body.Kind == http1.Length
 }
 
-// endIfWhole sends the trailers, or an empty frame, if only the end of our message is missing. That needs no window.
-// It does not wait for room either, since each stream has only one end.
+// endIfWhole ends our message if its whole body has been sent. It sends the trailers, or else an empty DATA frame.
+// Neither counts against a window. It does not wait for room in Out either, since each stream adds this only once.
 func (s *Stream) endIfWhole() {
-	if !s.started || !s.body.Done() || s.held || s.sendEnded || s.closed {
+	bodySent := s.started && s.body.Done()
+	alreadyEnded := s.sendEnded || s.closed
+	if !bodySent || s.held || alreadyEnded {
 		return
 	}
 	trailers := s.trailers

@@ -2,18 +2,20 @@ package h2
 
 import "time"
 
-// A stream moves at most its window in each round trip. So the window follows what the stream's reader has taken in one
-// round trip, as TCP's does. That of a stream that is not read, or whose peer is near, stays at Config.StreamWindow.
+// A stream moves at most one window of bytes in each round trip. So its receive window grows with the number of bytes
+// that its reader takes in one round trip, as in TCP's autotuning. If a stream is not read, or the round trip is short,
+// the window stays at Config.StreamWindow.
 
-// windowGain is the window in multiples of that. A sender may double its rate, and learns of the window a round trip late.
+// windowGain is the size of the window, as a multiple of the bytes read in one round trip. The margin is needed because
+// a sender may double its rate in each round trip, and learns of a new window one round trip late.
 const windowGain = 4
 
 // tuning is how far the window of a stream has grown.
 type tuning struct {
-	growth int64         // beyond Config.StreamWindow
-	total  int64         // bytes that were read
-	recent int64         // those of this round trip
-	since  time.Duration // when it began
+	growth int64         // bytes by which the window exceeds Config.StreamWindow
+	total  int64         // all bytes of the body that were read
+	recent int64         // bytes read in the current round trip
+	since  time.Duration // when the current round trip began
 }
 
 // tune is called when n bytes of the body were read.
@@ -24,7 +26,7 @@ func (s *Stream) tune(now time.Duration, n int) {
 	}
 	growth := t.growth
 	if now-t.since >= c.rtt {
-		growth -= min(growth, t.recent/windowGain) // what is still needed comes back below
+		growth -= min(growth, t.recent/windowGain) // shrink a little; the code below grows the window again if needed
 		t.since = now
 		t.recent = 0
 	}
@@ -40,7 +42,8 @@ func (s *Stream) tune(now time.Duration, n int) {
 	s.setGrowth(growth)
 }
 
-// mostGrowth is half of what the other streams leave, so that a later stream can grow, too.
+// mostGrowth returns the limit for this stream's growth: half of the allowance (Config.Growth) that the other streams
+// have not used, so that a later stream can grow, too.
 func (s *Stream) mostGrowth() int64 {
 	c := s.c
 	all := c.cfg.Growth()

@@ -10,13 +10,13 @@ import (
 	"syscall"
 )
 
-// batchConn is an inner connection that moves many frames with one system call. By itself, net/http makes one or two
-// calls for each frame, and each write wakes the core's loop.
+// batchConn wraps the inner connection, the Unix socket to the proxy core, so that one system call moves many HTTP/2
+// frames. By itself, net/http makes one or two calls for each frame, and each write wakes the core's event loop.
 type batchConn struct {
 	net.Conn
 	raw syscall.RawConn
 
-	in     *readBuffer // borrowed while something is unread
+	in     *readBuffer // borrowed from readBuffers while unread is not empty
 	unread []byte
 
 	mu       sync.Mutex // protects what follows
@@ -33,7 +33,7 @@ func newBatchConn(c *net.UnixConn) (net.Conn, error) {
 	return &batchConn{Conn: c, raw: raw, out: bufio.NewWriter(c)}, err
 }
 
-// Read is for one goroutine at a time.
+// Read must not be called concurrently.
 func (c *batchConn) Read(p []byte) (int, error) {
 	if len(c.unread) == 0 {
 		if err := c.fill(); err != nil {
@@ -70,7 +70,7 @@ func (c *batchConn) fill() error {
 	return os.NewSyscallError("read", errno)
 }
 
-// Write waits only if the buffer is full.
+// Write buffers p, and starts a goroutine to flush the buffer. It blocks only if the buffer is full.
 func (c *batchConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -87,5 +87,5 @@ func (c *batchConn) flush() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.flushDue = false
-	_ = c.out.Flush() // if the core has closed its end, Read tells, and so does the next Write
+	_ = c.out.Flush() // if the core has closed its end, Read and the next Write report the error
 }

@@ -27,7 +27,7 @@ type requestBody struct {
 	err       error
 	lingering sync.Once
 	closed    atomic.Bool
-	ended     atomic.Bool // err is set; this can be asked while a Read waits
+	ended     atomic.Bool // err is set; unlike err, this can be read while a blocked Read holds the lock
 }
 
 func (b *requestBody) Read(p []byte) (n int, err error) {
@@ -48,7 +48,8 @@ func (b *requestBody) Read(p []byte) (n int, err error) {
 	return n, b.err
 }
 
-// Close stops a body of unknown length, which may never end. One of known length is left for discard.
+// Close aborts a body of unknown length, which may never end. A body of known length stays open, so that discard can
+// read the rest.
 func (b *requestBody) Close() error {
 	if b.length <= 0 {
 		return b.stream.Close()
@@ -72,11 +73,11 @@ func (b *requestBody) discard() {
 	}
 	b.reading.Lock()
 	defer b.reading.Unlock()
-	_, _ = io.CopyN(io.Discard, b.stream, lingerBytes) // the server stops what is left
+	_, _ = io.CopyN(io.Discard, b.stream, lingerBytes) // the HTTP/3 server cancels the upload if even more follows
 }
 
-// isEmpty reports whether the request ends with its fields, which quic-go does not say. It waits for the end or the
-// first byte; if neither comes in time, a body is taken to follow.
+// isEmpty reports whether the request has no body, which quic-go does not tell. Without a Content-Length, it waits for
+// the end of the stream or for the first byte. If neither comes in time, it assumes that a body follows.
 func (b *requestBody) isEmpty(wait time.Duration) bool {
 	if b.length >= 0 {
 		return b.length == 0
@@ -101,5 +102,6 @@ func (b *requestBody) isEmpty(wait time.Duration) bool {
 // bodiless are methods whose requests usually have no body.
 var bodiless = map[string]bool{"GET": true, "HEAD": true, "OPTIONS": true, "DELETE": true, "TRACE": true}
 
-// firstByteWait is how long isEmpty waits for other methods, whose client may wait for a response before it sends.
+// firstByteWait is how long isEmpty waits if the method is not in bodiless. It is short, because the client of such a
+// request may wait for a response before it sends the body.
 const firstByteWait = 100 * time.Millisecond

@@ -11,10 +11,11 @@ import (
 // Closing a QUIC connection destroys what is under way, and in most clients also what has arrived but was not read yet.
 // So the client should close it. The server does so only when the client has long been quiet.
 const (
-	// firstRequestWait is how long, besides some round trips, a new client may take to send the request for which it has come.
+	// firstRequestWait, plus three round trips, is how long a new client has to send its first request before it gets a
+	// GOAWAY.
 	firstRequestWait = time.Second
-	// quietTime is how long less than quietBytes must have passed. After a largeResponse, the client also has its timeout
-	// to read that.
+	// A connection is quiet if it has moved fewer than quietBytes during quietTime. After a response of largeResponse
+	// bytes or more, the connection also stays open for the client's timeout, so that the client can read the response.
 	quietTime     = 5 * time.Second
 	quietBytes    = 1 << 10
 	largeResponse = 64 << 10
@@ -39,7 +40,7 @@ func (s *session) leave() {
 		case <-ended:
 			return
 		}
-		// A client that the core has given up must not keep its connection by sending.
+		// Once the core has closed the inner connection, the client's traffic no longer keeps the QUIC connection open.
 		busy := s.traffic()-before >= quietBytes && !s.innerEnded.Load()
 		if !busy && s.inFlight.Load() == 0 && time.Now().UnixNano() >= s.readUntil.Load() {
 			s.conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeNoError), "")
@@ -48,13 +49,13 @@ func (s *session) leave() {
 	}
 }
 
-// traffic includes acknowledgements and retransmissions.
+// traffic returns the bytes sent and received so far, including acknowledgements and retransmissions.
 func (s *session) traffic() uint64 {
 	stats := s.conn.ConnectionStats()
 	return stats.BytesSent + stats.BytesReceived
 }
 
-// allowReading keeps the connection for at least d from now.
+// allowReading keeps leave from closing the connection for at least d from now, so that the client can read a response.
 func (s *session) allowReading(d time.Duration) {
 	until := time.Now().Add(d).UnixNano()
 	for old := s.readUntil.Load(); old < until && !s.readUntil.CompareAndSwap(old, until); {

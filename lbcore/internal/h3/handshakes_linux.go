@@ -11,12 +11,13 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Bounds for the handshakes under way at one socket. The address of a first packet may be forged, so from retryFrom on
-// a client must first prove that it receives there (Retry, RFC 9000, 8.1.2). That costs the server no memory.
+// Bounds for the handshakes under way at one socket. The source address of a first packet may be forged. So once
+// retryFrom handshakes are under way, a new client must first prove that it receives packets at its address (Retry, RFC
+// 9000, 8.1.2). A Retry costs the server no memory.
 const (
 	retryFrom     = 64
 	maxHandshakes = 1000
-	lowHandshakes = 2 * retryFrom // while memory is low
+	lowHandshakes = 2 * retryFrom // replaces maxHandshakes while memory is low
 )
 
 var (
@@ -24,7 +25,7 @@ var (
 	errRetired        = errors.New("the server has retired")
 )
 
-// handshakeKey finds the function that stops counting a connection's handshake, in the connection's context.
+// handshakeKey is the context key of the function that stops counting a connection's handshake.
 type handshakeKey struct{}
 
 func (s *Server) needsRetry(net.Addr) bool { return s.handshakes.Load() >= retryFrom }
@@ -60,10 +61,12 @@ func (s *Server) countHandshake(n int64) {
 	s.cfg.Arriving.Add(n)
 }
 
-// awaitHandshakes returns when those under way have ended or timed out. Closing the listener would refuse them.
+// awaitHandshakes returns when the handshakes under way have ended or timed out. Closing the listener earlier would
+// refuse their clients.
 func (s *Server) awaitHandshakes() {
 	if !s.refusing.Load() {
-		time.Sleep(closeTime) // for the packets that were read already, and the clients that were sent a Retry
+		// Still admit the clients whose packets were read already, or that were sent a Retry.
+		time.Sleep(closeTime)
 		s.refusing.Store(true)
 	}
 	for s.handshakes.Load() > 0 {
@@ -71,7 +74,9 @@ func (s *Server) awaitHandshakes() {
 	}
 }
 
-// handshakeError translates why a connection has ended before it was accepted. It returns nil if one side has just closed it.
+// handshakeError converts the reason why a connection ended during its handshake into the error that TLS over TCP would
+// give. It returns nil for reasons other than a TLS failure or a timeout, as when one side simply closed the
+// connection.
 func handshakeError(cause error) error {
 	if e, ok := errors.AsType[*quic.TransportError](cause); ok && e.ErrorCode.IsCryptoError() {
 		if e.Remote { // the low byte is the alert (RFC 9001, 4.8)

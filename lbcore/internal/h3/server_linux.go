@@ -1,5 +1,5 @@
-// Package h3 speaks HTTP/3 (RFC 9114) with clients, by quic-go. Each client's connection becomes an HTTP/2
-// connection inside this process, which the proxy core serves like any other. So the same code handles a
+// Package h3 speaks HTTP/3 (RFC 9114) with clients, by quic-go. Each client's connection becomes an HTTP/2 connection
+// inside this process (the inner connection), which the proxy core serves like any other. So the same code handles a
 // request, whatever protocol it came by. This package has no rules, logs or counters of its own.
 package h3
 
@@ -22,34 +22,36 @@ import (
 )
 
 const (
-	// keepAlive is how often a silent client is asked whether it is still there. deadAfter is how long it may
-	// leave that without a response.
+	// keepAlive is how often a silent client is pinged. deadAfter is how long a client may stay silent before its
+	// connection is dropped.
 	keepAlive = 15 * time.Second
 	deadAfter = 40 * time.Second
-	// closeTime bounds how long Close waits for responses under way, and settled is how long the last of them may take.
+	// closeTime bounds how long Close waits for responses under way. closeGrace is how long the last response gets to
+	// reach its client.
 	closeTime  = time.Second
 	closeGrace = 100 * time.Millisecond
 )
 
 // Config is what a Server is made of.
 type Config struct {
-	// Socket is bound. The Server owns it.
+	// Socket is a bound UDP socket. The Server takes ownership of it.
 	Socket *net.UDPConn
 	// Node is part of the connection ids, so that packets can be forwarded to the node that has the connection.
 	Node [4]byte
-	// Secret is the same on all nodes that clients may find at an address: see [Server.resetKey].
+	// Secret is the same on all nodes that clients may find at an address: see resetKey.
 	Secret []byte
 	// Settings returns the settings for a new connection.
 	Settings func() Settings
-	// Open returns the other end of a client's connection, which speaks HTTP/2.
+	// Open creates the inner connection for a client. The proxy core serves HTTP/2 at its other end.
 	Open func(*Client) (*net.UnixConn, error)
 	// Arriving counts the clients from their first packet until Open has returned. Servers may share it.
 	Arriving *atomic.Int64
 	// HandshakeFailed, if it is set, gets the error that the handshake would have had over TCP.
 	HandshakeFailed func(from netip.AddrPort, err error)
-	// MemoryLow lowers the bound of handshakes. While Paused, new clients get no response, and try again.
+	// While MemoryLow returns true, fewer handshakes may be under way. While Paused returns true, the first packets of
+	// new clients are dropped, so those clients try again.
 	MemoryLow, Paused func() bool
-	// Refuse is asked about each new client.
+	// Refuse is called for each new client, before its handshake. If it returns true, the client is refused.
 	Refuse func() bool
 	Log    *slog.Logger
 }
@@ -57,20 +59,20 @@ type Config struct {
 // Settings are how one connection is served.
 type Settings struct {
 	TLS                  func(*tls.ClientHelloInfo) (*tls.Config, error)
-	Handshake            time.Duration // how long it may take
+	Handshake            time.Duration // how long the handshake may take
 	Client               time.Duration // how long a client may take to accept a piece of a response
 	MinRate              int           // bytes per second at which a client must accept a response
 	Head                 int           // the limit for a request's fields, in bytes
 	Streams              int           // requests in flight
-	StreamWindow, Window int           // bytes that a client may send ahead: of one request, and of all
+	StreamWindow, Window int           // receive windows in bytes: of one request, and of the whole connection
 }
 
 // Client describes a client's connection.
 type Client struct {
 	From, To     netip.AddrPort
 	Resumed      bool                // its TLS session was resumed
-	ServerName   string              // that it has asked for
-	Certificates []*x509.Certificate // that it has shown, its own first
+	ServerName   string              // the name that the client has asked for (SNI)
+	Certificates []*x509.Certificate // the client's certificate chain, leaf first
 	GoAway       func()              // asks the client to make no more requests on this connection; it returns at once
 	Abort        func()              // closes the connection because of the server's load; it returns at once
 	Close        func()              // closes the connection without an error code; it returns at once
@@ -79,7 +81,7 @@ type Client struct {
 	Progress func() (moved, unread int64)
 }
 
-// ErrFull is for Config.Open: there is no room for another connection.
+// ErrFull is the error that Config.Open returns if there is no room for another connection.
 var ErrFull = errors.New("no room for another connection")
 
 // Server serves the clients of one socket.
@@ -89,7 +91,7 @@ type Server struct {
 	transport  *quic.Transport
 	listener   *quic.Listener
 	running    sync.WaitGroup
-	handshakes atomic.Int64 // under way
+	handshakes atomic.Int64 // the number of handshakes under way
 	refusing   atomic.Bool  // no more handshakes begin
 
 	mu       sync.Mutex // protects what follows
@@ -122,9 +124,9 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// resetKey returns the key for the tokens of stateless resets (RFC 9000, 10.3). A node may have lost its
-// connections, or have taken over the address of another node. With these tokens, it tells clients so at the
-// first packet that it gets from them. Without them, clients would wait until they give up.
+// resetKey returns the key for the tokens of stateless resets (RFC 9000, 10.3). A node may have lost its connections,
+// or have taken over the address of another node. With such a token, the node answers a client's next packet by telling
+// it that its connection is gone. Otherwise the client would wait until it times out.
 func resetKey(secret []byte) quic.StatelessResetKey {
 	return sha256.Sum256(append([]byte("tandem http3 resets\x00"), secret...))
 }
@@ -200,8 +202,8 @@ func (s *Server) serve(conn *quic.Conn) error {
 	return one.server.ServeQUICConn(conn)
 }
 
-// Retire takes no new connections, and asks the clients of existing ones to leave. When the last client has
-// left, everything is closed. succeeded says that another process reads the socket.
+// Retire stops accepting connections, and asks the existing clients to leave. When the last client has left, everything
+// is closed. succeeded says that a successor process now reads the socket.
 func (s *Server) Retire(succeeded bool) {
 	if succeeded {
 		s.socket.leave()

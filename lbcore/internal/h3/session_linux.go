@@ -18,7 +18,7 @@ import (
 	"github.com/quic-go/quic-go/http3"
 )
 
-// session is one client's connection, and its other end inside this process.
+// session is one client's QUIC connection, together with its inner HTTP/2 connection to the proxy core.
 type session struct {
 	conn   *quic.Conn
 	set    Settings
@@ -26,9 +26,9 @@ type session struct {
 	inner  *http.ClientConn
 
 	inFlight       atomic.Int64 // requests in flight
-	lastResponse   atomic.Int64 // when the last one was answered, in nanoseconds of Unix time
+	lastResponse   atomic.Int64 // when the latest response ended, in nanoseconds of Unix time
 	sent, received atomic.Int64 // bytes of messages
-	prioritized    atomic.Bool  // the client has named a priority
+	prioritized    atomic.Bool  // a request on this connection had a Priority field
 
 	requested             chan struct{} // closed by the first request
 	firstRequest, leaving sync.Once
@@ -42,8 +42,9 @@ func newSession(conn *quic.Conn, set Settings) *session {
 	return s
 }
 
-// innerWindow is how much of a response the core may send before the client has taken it. With two pieces, one
-// is ready when the other has been sent. Each stream that is not read holds that much memory.
+// innerWindow is how much of a response the core may send before the client has taken it. It holds two pieces (see
+// copyBody), so that the next piece is ready when one has been sent. Each stream that is not read holds that much
+// memory.
 const innerWindow = 2 * maxPiece
 
 // connect begins HTTP/2 on the inner connection.
@@ -77,7 +78,7 @@ func (s *session) close() {
 	go s.conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeNoError), "")
 }
 
-// packetOverhead is a generous size for what a packet has besides the bytes of messages.
+// packetOverhead is a generous estimate of the bytes in a QUIC packet that are not part of an HTTP message.
 const packetOverhead = 128
 
 func (s *session) progress() (moved, unread int64) {
@@ -129,15 +130,15 @@ func (s *session) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	beginWrite(w, timeout)
 	body.discard()
-	beginWrite(w, timeout) // for what the server sends after the handler
+	beginWrite(w, timeout) // for the trailers and buffered bytes, which quic-go sends after the handler returns
 	for name, values := range resp.Trailer {
 		h[http.TrailerPrefix+name] = values
 	}
 }
 
-// beginWrite gives the client its time to accept what is written next.
+// beginWrite sets the write deadline: the client has timeout to accept what is written next.
 func beginWrite(w http.ResponseWriter, timeout time.Duration) {
-	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout)) // fails only where the write does
+	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout)) // if this fails, the following write fails too
 }
 
 // request makes the request for the core. The target is as the client has sent it, and nothing is added.
@@ -155,11 +156,11 @@ func (s *session) request(w http.ResponseWriter, r *http.Request, body *requestB
 		URL: &url.URL{Scheme: "http", Host: r.Host, Opaque: "//" + r.Host + r.RequestURI},
 	}
 	if _, present := out.Header["User-Agent"]; !present {
-		out.Header["User-Agent"] = []string{""} // this leaves the field out
+		out.Header["User-Agent"] = []string{""} // this keeps net/http from adding its default User-Agent
 	}
 	wait := firstByteWait
 	if bodiless[r.Method] {
-		wait = s.set.Client // the core does not know the request yet, so it has no timer for it
+		wait = s.set.Client // the core has not seen the request yet, so its own timeout does not cover this wait
 	}
 	if body.isEmpty(wait) {
 		out.Body, out.ContentLength = http.NoBody, 0
@@ -181,13 +182,13 @@ var pieces = sync.Pool{New: func() any { return new([maxPiece]byte) }}
 func (s *session) copyBody(w http.ResponseWriter, resp *http.Response, timeout time.Duration) error {
 	to := http.NewResponseController(w)
 	if s := resp.StatusCode; s == http.StatusNoContent || s == http.StatusNotModified || resp.Request.Method == http.MethodHead {
-		// Content-Length describes a body that is not sent, and net/http would miss that body. Without the flush,
-		// quic-go would add a length of 0.
+		// Content-Length describes a body that is not sent, so reading that body would fail in net/http. Without the
+		// flush, quic-go would add a length of 0.
 		return to.Flush()
 	}
 	buf := pieces.Get().(*[maxPiece]byte)
 	defer pieces.Put(buf)
-	if resp.ContentLength < 0 { // the first byte of a stream may be far off
+	if resp.ContentLength < 0 { // send the head now: the first byte of a streamed body may come much later
 		if err := to.Flush(); err != nil {
 			return err
 		}
@@ -197,7 +198,7 @@ func (s *session) copyBody(w http.ResponseWriter, resp *http.Response, timeout t
 		n, err := resp.Body.Read(buf[:size])
 		if n > 0 {
 			began := time.Now()
-			to.SetWriteDeadline(began.Add(timeout)) // fails only where the next call does
+			to.SetWriteDeadline(began.Add(timeout)) // if this fails, the Write below fails too
 			if _, err := w.Write(buf[:n]); err != nil {
 				return err
 			}

@@ -28,8 +28,8 @@ type socket struct {
 	*net.UDPConn
 	batches   *ipv4.PacketConn
 	own       processID
-	relay     *net.UnixConn // where other processes find this one
-	forwarded chan []byte   // by other processes; see pass for the form
+	relay     *net.UnixConn // the Unix socket by which processes forward packets to each other
+	forwarded chan []byte   // packets from other processes; see forward for the format
 	closed    chan struct{}
 	paused    func() bool // see Config.Paused
 
@@ -40,8 +40,8 @@ type socket struct {
 
 var _ quic.OOBCapablePacketConn = (*socket)(nil)
 
-// maxForwarded bounds the size of a packet that is passed on, with the data that goes with it. waiting bounds how
-// many may wait.
+// maxForwarded bounds the size of a forwarded packet, including its address and control messages. waiting bounds how
+// many forwarded packets may be queued.
 const (
 	maxForwarded = 2048
 	waiting      = 256
@@ -79,7 +79,7 @@ func (s *socket) receiveForwarded() {
 		select {
 		case s.forwarded <- bytes.Clone(buf[:n]):
 			s.mu.Lock()
-			s.UDPConn.SetReadDeadline(time.Unix(1, 0)) // this makes ReadBatch read forwarded
+			s.UDPConn.SetReadDeadline(time.Unix(1, 0)) // interrupts a blocked ReadBatch, which then looks at s.forwarded
 			s.mu.Unlock()
 		default: // the packet is lost, as packets may be
 		}
@@ -139,9 +139,9 @@ func (s *socket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	}
 }
 
-// forwardForeign passes on the packets that belong to other processes, and drops those of new clients during a pause.
-// It moves the others to the front, and returns their number.
-// Their buffers stay where they are, since quic-go knows them by their places.
+// forwardForeign passes on the packets that belong to other processes, and drops the packets of new clients during a
+// pause. It moves the remaining packets to the front of ms, and returns their number. It copies their bytes instead of
+// swapping buffers, because quic-go identifies its buffers by their index.
 func (s *socket) forwardForeign(ms []ipv4.Message) (n int) {
 	for i := range ms {
 		m := &ms[i]
@@ -160,10 +160,11 @@ func (s *socket) forwardForeign(ms []ipv4.Message) (n int) {
 	return n
 }
 
-// forward sends a packet to another process. It reports false if there is none, so that its client can be told.
+// forward sends a packet to another process. It reports false if that process is gone. The packet is then handled here,
+// so that quic-go can tell the client that its connection is lost.
 //
-// The message has 16 bytes for the client's address, 2 for its port, and 2 for the length of the control
-// messages. Then come these, and then the packet.
+// The message has 16 bytes for the client's address, 2 for its port, and 2 for the length of the control messages. The
+// control messages follow, and then the packet.
 func (s *socket) forward(m *ipv4.Message, to processID) bool {
 	from, ok := m.Addr.(*net.UDPAddr)
 	if !ok {
@@ -180,17 +181,19 @@ func (s *socket) forward(m *ipv4.Message, to processID) bool {
 			err = unix.Sendto(int(fd), p, unix.MSG_DONTWAIT, &unix.SockaddrUnix{Name: to.name()})
 		})
 	}
-	return err == nil || errors.Is(err, unix.EAGAIN) // in that case the packet is lost
+	return err == nil || errors.Is(err, unix.EAGAIN) // with EAGAIN the process exists, but its queue is full and the packet is lost
 }
 
-// parseForwarded reads a message that pass has written.
+// parseForwarded decodes a message that forward has written into m, and reports whether the message was valid.
 func parseForwarded(p []byte, m *ipv4.Message) bool {
 	if len(p) < 20 {
 		return false
 	}
 	from := netip.AddrPortFrom(netip.AddrFrom16([16]byte(p)), binary.BigEndian.Uint16(p[16:]))
 	control := int(binary.BigEndian.Uint16(p[18:]))
-	if p = p[20:]; control > len(p) || control > len(m.OOB) || len(p)-control > len(m.Buffers[0]) || len(p) == control {
+	p = p[20:]
+	hasPacket := len(p) > control
+	if !hasPacket || control > len(m.OOB) || len(p)-control > len(m.Buffers[0]) {
 		return false
 	}
 	m.NN, m.N, m.Addr = copy(m.OOB, p[:control]), copy(m.Buffers[0], p[control:]), net.UDPAddrFromAddrPort(from)
@@ -223,8 +226,8 @@ func (s *socket) Close() error { return errors.Join(s.relay.Close(), s.UDPConn.C
 // name returns the address at which the process listens for packets, in its network namespace.
 func (p processID) name() string { return "@tandem-http3-" + hex.EncodeToString(p[:]) }
 
-// A connection id begins with the place of its connection: 4 bytes name the node, and 4 the process on it. The
-// rest is random.
+// A connection id begins with a processID, which says where the connection is served: 4 bytes name the node, and 4 the
+// process on that node. The rest of the id is random.
 const (
 	idNode    = 4
 	idProcess = 8
@@ -235,7 +238,7 @@ type processID [idProcess]byte
 
 func (p processID) node() [idNode]byte { return [idNode]byte(p[:]) }
 
-// newProcessID returns a new place for this process.
+// newProcessID returns an id for this process: the node's bytes, followed by random bytes.
 func newProcessID(node [idNode]byte) (p processID) {
 	rand.Read(p[copy(p[:], node[:]):])
 	return p
@@ -251,10 +254,10 @@ func (p processID) GenerateConnectionID() (quic.ConnectionID, error) {
 // ConnectionIDLen implements quic.ConnectionIDGenerator.
 func (p processID) ConnectionIDLen() int { return idLength }
 
-// processOf returns where a packet's connection is, if the connection id is one of ours (RFC 8999). A client
-// chooses the id of its first packet, which looks like ours only by chance.
+// processOf returns the process that has a packet's connection, if the connection id has our format (RFC 8999). A
+// client chooses the id of its first packet itself, so that id names one of our processes only by chance.
 func processOf(packet []byte) (p processID, ok bool) {
-	at := 1 // in a short header
+	at := 1 // the offset of the connection id in a short header
 	if len(packet) > 0 && packet[0]&0x80 != 0 {
 		if at = 6; len(packet) < at || packet[at-1] != idLength {
 			return p, false

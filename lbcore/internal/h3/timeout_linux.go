@@ -18,7 +18,8 @@ func AppendTimeout(lines []byte, d time.Duration) []byte {
 	return append(strconv.AppendInt(lines, int64(d), 10), "\r\n"...)
 }
 
-// takeTimeout removes that line from a response, and returns the client's time.
+// takeTimeout removes timeoutField from a response and returns its value. Without that field, it returns
+// Settings.Client.
 func (s *session) takeTimeout(h http.Header) time.Duration {
 	values := h[timeoutField]
 	if len(values) == 0 {
@@ -29,8 +30,9 @@ func (s *session) takeTimeout(h http.Header) time.Duration {
 	return time.Duration(d)
 }
 
-// awaitTurns renews the write deadline of a response while the client takes others at the lowest rate or faster. quic-go
-// follows priorities strictly, so a response may have to wait for a whole download. ctx ends with the stream.
+// awaitTurns keeps renewing the write deadline of a response while the client accepts data on this connection at
+// Settings.MinRate or faster. quic-go follows priorities strictly, so a response may have to wait behind a whole
+// download, and must not time out meanwhile. ctx ends with the stream.
 func (s *session) awaitTurns(ctx context.Context, w http.ResponseWriter, timeout time.Duration) {
 	period, before := timeout/4, s.sent.Load()
 	timer := time.AfterFunc(period, func() {

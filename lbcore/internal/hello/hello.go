@@ -14,7 +14,7 @@ import (
 // post-quantum keys; crypto/tls accepts 64 KiB.
 const MaxLen = 16 << 10
 
-// What is wrong with the bytes.
+// The errors of ServerName.
 var (
 	ErrNotTLS    = errors.New("no TLS handshake")
 	ErrMalformed = errors.New("malformed ClientHello")
@@ -61,7 +61,7 @@ func clientHello(b []byte) (message []byte, done bool, err error) {
 		switch records {
 		case 1:
 			message = payload
-		case 2: // a copy, to which the rest is appended
+		case 2: // copy the message, because appending in place would overwrite the caller's buffer
 			message = append(append(make([]byte, 0, 2*len(message)+n), message...), payload...)
 		default:
 			message = append(message, payload...)
@@ -135,8 +135,8 @@ func sni(message []byte) (name string, ok bool) {
 	return name, true
 }
 
-// hostName reads the extension. It must be a list of one host (RFC 6066, 3: there is only one type, and no two
-// hosts may be of one type).
+// hostName reads the server_name extension. Its list must have exactly one entry: RFC 6066, 3 defines only one type of
+// name, and forbids two names of the same type.
 func hostName(body []byte) (string, bool) {
 	s := cursor.New(body, ErrMalformed)
 	list := cursor.New(s.Bytes16(), ErrMalformed)

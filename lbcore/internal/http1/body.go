@@ -25,9 +25,9 @@ func (h *head) framing(minor int) (Body, code) {
 	return Body{}, ok
 }
 
-// oddlyChunked reports whether a response is chunked although it also has a Content-Length, or is HTTP/1.0. Apps
-// send both. The chunks count, but the connection must not be used again, since others may read the message
-// differently (RFC 9112, 6.1).
+// oddlyChunked reports whether a response is chunked although it also has a Content-Length, or is HTTP/1.0. Real apps
+// make both mistakes. The chunked framing is used, but the connection must not be used again, since other parsers may
+// read the message differently (RFC 9112, 6.1).
 func (h *head) oddlyChunked(minor int) bool {
 	return h.seen.has(fieldTransferEncoding) && (minor == 0 || h.seen.has(fieldContentLength))
 }
@@ -85,7 +85,7 @@ func (h *head) connectionOptions() code {
 				h.close = true
 			case equalFold(option, "upgrade"):
 				h.upgrade = true
-			case !tokenOnly(option) && h.response: // such as "Keep-Alive; timeout=5": it names no field
+			case !tokenOnly(option) && h.response: // ignore an option such as "Keep-Alive; timeout=5", which names no field
 			case !tokenOnly(option):
 				return badConnection
 			default:
@@ -166,8 +166,9 @@ type BodyReader struct {
 	left    int64 // content bytes to come: of a Length body, or of the chunk
 }
 
-// Reset makes b ready for a new body. limit bounds the content of a chunked body, in bytes (413 beyond); 0
-// means no limit. Parse has already judged a Length. response makes every error a 502.
+// Reset makes b ready for a new body. limit bounds the content of a chunked body, in bytes (413 beyond); 0 means no
+// limit. A body with a Content-Length is not checked here, since Request.Parse applies the limit to it. response makes
+// every error a 502.
 func (b *BodyReader) Reset(body Body, limit int64, response bool) {
 	*b = BodyReader{kind: body.Kind, left: body.Length, chunk: chunkReader{limit: limit, response: response}}
 	if body.Kind == UntilClose {
@@ -191,7 +192,7 @@ func (b *BodyReader) Next(in []byte) (data []byte, n int, done bool, err *Error)
 	return in[:n], n, b.left == 0, nil
 }
 
-// nextChunked stops before the content of a second chunk.
+// nextChunked is Next for a body with chunks or trailers. It returns the content of at most one chunk.
 func (b *BodyReader) nextChunked(in []byte) (data []byte, n int, done bool, err *Error) {
 	for n < len(in) && b.chunk.state != chunkDone {
 		if b.left > 0 {
@@ -272,7 +273,7 @@ const (
 	chunkBWS            // white space before ";"
 	chunkExt            // extensions, ignored
 	chunkSizeLF         // LF of the size line
-	chunkData           // content: not for step
+	chunkData           // content, which BodyReader consumes without calling step
 	chunkCR             // CRLF behind the content
 	chunkLF             //
 	trailerStart        // a trailer line or the empty line
@@ -288,12 +289,12 @@ type chunkReader struct {
 	response bool
 
 	state   uint8
-	digits  uint8  // of the size
-	limit   int64  // bytes of content in all, 0: no limit
-	size    uint64 // of the chunk
-	total   uint64 // of this and all earlier chunks; fewer than 2^63
+	digits  uint8  // how many hex digits of the size have been read
+	limit   int64  // the most bytes of content in the whole body; 0 means no limit
+	size    uint64 // the size of the current chunk
+	total   uint64 // the size of this and all earlier chunks together; less than 2^63
 	skipped int    // bytes of this chunk's extensions, or of the trailer section
-	excess  int64  // bytes of extensions beyond those of content, over all chunks: at most maxExcessExt
+	excess  int64  // by how many bytes extensions exceed content, over all chunks; at most maxExcessExt
 
 	keep    bool   // the trailer section is kept
 	trailer []byte // its field lines so far
@@ -409,7 +410,9 @@ func (r *chunkReader) trailerByte(c byte) code {
 	if r.response && r.state == trailerValue {
 		c = cleanByte(c)
 	}
-	if code := r.trailerStep(c); code != ok || !r.keep || r.state == chunkLastLF || r.state == chunkDone {
+	code := r.trailerStep(c)
+	inLastLine := r.state == chunkLastLF || r.state == chunkDone // the empty line that ends the trailer section
+	if code != ok || !r.keep || inLastLine {
 		return code
 	}
 	r.trailer = append(r.trailer, c)
@@ -464,16 +467,17 @@ func hexValue(c byte) byte {
 	return c&^0x20 - 'A' + 10
 }
 
-// notInTrailers are fields that frame or route a message, belong to a connection, or are a proxy's word about
-// the client. After the body, they would come too late, when others have acted already (RFC 9110, 6.5.1).
+// notInTrailers are fields that frame or route a message, belong to a connection, or carry what a proxy says about the
+// client. They are dropped from trailers, because by then recipients have already acted on the head (RFC 9110, 6.5.1).
 const notInTrailers = hopByHop | rewritten | forwarded
 
 // KeepTrailers is to be called after Reset. It keeps the trailer fields of a chunked body for AppendEnd, except
 // for those that are not allowed there. They are at most 8 KiB.
 func (b *BodyReader) KeepTrailers() { b.chunk.keep = true }
 
-// ExpectTrailers is to be called after Reset, for a body with a length. It says that a trailer section and an empty line
-// follow the content. HTTP/1.1 has no such message: package h2 makes it of one that came by HTTP/2.
+// ExpectTrailers is to be called after Reset, for a body with a length. It says that a trailer section and an empty
+// line follow the content. HTTP/1.1 has no such format: package h2 produces it for an HTTP/2 message that has both a
+// Content-Length and trailers.
 func (b *BodyReader) ExpectTrailers() { b.trailed, b.chunk.state = true, trailerStart }
 
 // ExpectsTrailers reports whether ExpectTrailers was called.
@@ -498,7 +502,7 @@ func (b *BodyReader) AppendEnd(dst []byte) []byte {
 	return append(dst, "\r\n"...)
 }
 
-// keepLine judges the trailer line that has just ended.
+// keepLine keeps the trailer line that has just ended, unless its field is not allowed in trailers.
 func (r *chunkReader) keepLine() {
 	name, _, _ := bytes.Cut(r.trailer[r.line:], []byte{':'})
 	if id, alias := lookup(name); alias || notInTrailers.has(id) {

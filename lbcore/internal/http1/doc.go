@@ -25,8 +25,8 @@
 //     known one in "_" for "-".
 //   - The same holds for a response. The exceptions are things that apps often do, and that RFC 9112 allows to
 //     accept: LF alone as line end, the same Content-Length twice, spaces after a chunk's size, and chunks
-//     although there is a Content-Length or the version is 1.0. The chunks count then, and the connection is
-//     not used again. An untidy head with only one meaning is repaired: see repair.go.
+//     although there is a Content-Length or the version is 1.0. The chunked framing is then used, and the
+//     connection is not used again. An untidy head with only one meaning is repaired: see repair.go.
 //   - Messages are always sent on as HTTP/1.1 in origin-form, with framing fields of our own. Hop-by-hop
 //     fields and those that Connection names are left out, and so are trailers unless the caller asks for them.
 //     Connection cannot remove Host, framing, or X-Forwarded-*.

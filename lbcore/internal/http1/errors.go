@@ -159,12 +159,13 @@ const (
 // Implementation constants.
 const (
 	maxMethod   = 32   // bytes of a method; RFC 9112, 3: longer than any known one is 501
-	maxOptions  = 32   // field names in Connection: each is compared with each field
+	maxOptions  = 32   // field names in Connection; few, because each is compared with every field of the head
 	maxChunkExt = 256  // bytes of the extensions of one chunk (RFC 9112, 7.1.1)
 	maxTrailer  = 8192 // bytes of the trailer section (RFC 9112, 7.1.2)
 
-	// maxExcessExt bounds by how many bytes the extensions of all chunks together may exceed the content.
-	// Extensions cost time and carry nothing. Signatures in chunks of some KiB stay far below it.
+	// maxExcessExt bounds by how many bytes the extensions of all chunks together may exceed the content. Extensions
+	// take time to parse and carry no content. An upload that puts a signature into the extension of each chunk stays
+	// far below this bound if its chunks have a few KiB.
 	maxExcessExt = 16 << 10
 )
 

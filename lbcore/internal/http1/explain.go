@@ -1,6 +1,6 @@
 package http1
 
-// flaws says what a refused message has, for an operator.
+// flaws describes each cause of refusal for an operator. The texts are worded to follow "the message has".
 var flaws = [codes]string{
 	emptyLine:          "more than one empty line before its head",
 	badMethod:          "no valid method, so it may not be HTTP at all",
@@ -52,7 +52,7 @@ var flaws = [codes]string{
 	truncated:          "a body that ends too early",
 }
 
-// limitKeys names the settings that a flaw is about.
+// limitKeys names the configuration key of the limit that a message has exceeded.
 var limitKeys = [codes]string{
 	longLine:   "max_header_bytes",
 	largeHead:  "max_header_bytes",
@@ -60,7 +60,7 @@ var limitKeys = [codes]string{
 	largeBody:  "max_body_bytes",
 }
 
-// Flaw says in plain words what the message has, as in "more than one Host".
+// Flaw says in plain words what is wrong with the message, as in "more than one Host".
 func (e *Error) Flaw() string {
 	if key := limitKeys[e.code]; key != "" {
 		return flaws[e.code] + " for " + key
@@ -71,8 +71,8 @@ func (e *Error) Flaw() string {
 // maxShownName bounds a name in an explanation.
 const maxShownName = 64
 
-// Explain is Flaw with the name of the header at fault, and never has a value. Call it right after Parse has returned
-// e, while the bytes are still there.
+// Explain is like Flaw, but adds the name of the header at fault. The text never contains a header's value. Call it
+// right after Parse has returned e, while the parsed buffer is still valid.
 func (h *head) Explain(e *Error) string {
 	where, name := " in the header ", []byte(nil)
 	switch inValue := h.refusedIn == stateValue; e.code {
@@ -82,7 +82,7 @@ func (h *head) Explain(e *Error) string {
 			name = h.buf[h.line:h.mark]
 		case h.refusedIn == stateName && (e.code == bareCR || e.code == bareLF):
 			return "a line without a colon" + h.after()
-		case e.code != obsFold || len(h.fields) == 0: // such a line may be the rest of a value
+		case e.code != obsFold || len(h.fields) == 0: // show no name from this line: it may be the rest of a value
 			return e.Flaw() + h.after()
 		default:
 			name, _ = h.Field(len(h.fields) - 1)

@@ -18,21 +18,21 @@ type Forward struct {
 	// are dropped, so that no client can lie about itself.
 	Trusted bool
 
-	AddrField string // a field that is set to Addr, whatever the client says there; empty: none
+	AddrField string // the name of a field that is set to Addr, replacing the client's value; empty: none
 	Addr      []byte
 
-	IDField string // the same for ID
+	IDField string // the name of a field that is set to ID in the same way
 	ID      []byte
 
-	HostField string // the same for the host that the client asks for
+	HostField string // the name of a field that is set to the host that the client asks for, in the same way
 
 	Trace    []byte // the traceparent to send (W3C Trace Context) in place of the client's; empty: the client's
-	NewTrace bool   // it begins a trace, so that the client's tracestate means nothing
+	NewTrace bool   // Trace begins a new trace, so the client's tracestate is dropped
 
 	Host      []byte  // the Host to send when the client (HTTP/1.0) gave none
 	SetHost   []byte  // the Host to send in any case; empty: the client's
 	Target    []byte  // the target to send, in origin-form; empty: the client's
-	Set       *Fields // changes of fields; what it sets or removes replaces ours, too; nil: none
+	Set       *Fields // changes of fields, which also override the fields that we add; nil: none
 	Via       []byte  // our pseudonym, appended as "Via: 1.1 <pseudonym>" (RFC 9110, 7.6.3); empty: left out
 	HTTP2     bool    // the request came in HTTP/2, and Via says so
 	HTTP3     bool    // the same for HTTP/3
@@ -79,7 +79,7 @@ func AppendRequest(dst []byte, r *Request, f *Forward) []byte {
 		drop |= 1 << fieldForwardedFor // written again, as one line
 	}
 	if len(f.Hop) > 0 {
-		drop |= 1 << fieldForwarded // this one, too
+		drop |= 1 << fieldForwarded // also written again as one line
 	}
 	f.Set.replaces(&r.head)
 	hops := r.MaxForwards()
@@ -280,7 +280,7 @@ func (h *head) protocols() []byte {
 	return v
 }
 
-// isProtocol requires name[/version], with a name that is not one of HTTP's.
+// isProtocol reports whether p has the form name[/version], with a name other than http, h2 and h2c.
 func isProtocol(p []byte) bool {
 	name, version, versioned := bytes.Cut(p, []byte{'/'})
 	if len(name) == 0 || !tokenOnly(name) || versioned && (len(version) == 0 || !tokenOnly(version)) {
@@ -289,7 +289,7 @@ func isProtocol(p []byte) bool {
 	return !equalFold(name, "h2c") && !equalFold(name, "h2") && !equalFold(name, "http")
 }
 
-// among reports whether each protocol of a is one of b, ignoring case.
+// among reports whether every protocol in the list a is also in the list b, ignoring case.
 func among(a, b []byte) bool {
 	for l := (list{a}); ; {
 		p, more := l.next()

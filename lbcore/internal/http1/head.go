@@ -22,11 +22,11 @@ const (
 	stateEnd // head complete or refused: the next call starts a new message
 )
 
-// A field is one field line, as places in head.buf.
+// A field is one field line, as offsets in head.buf.
 type field struct {
 	name, nameEnd, value, valueEnd uint16
 	id                             fieldID
-	named                          bool // Connection names it: not forwarded
+	named                          bool // the field is not forwarded: Connection names it, or it was removed
 	plain                          bool // the line is name, colon, one space, value, CRLF and may be copied as it is
 }
 
@@ -35,16 +35,16 @@ type head struct {
 	buf    []byte // the bytes seen so far, at least up to at
 	fields []field
 	at     int // next byte to look at
-	line   int // start of the line it is in
-	mark   int // end of the method, then of the target, then of a field's name
+	line   int // start of the line that is being scanned
+	mark   int // start of the target or of the reason phrase; in a field line, the end of the name
 	state  int
 
 	refusedIn int // the state in which the message was refused
 
-	response bool // field rules differ a little: see addField
+	response bool // the head is a response's, for which the rules differ a little; see addField
 
 	seen      fieldSet         // IDs seen
-	lastIndex [fieldIDs]uint16 // index in fields of the last with that ID, if seen
+	lastIndex [fieldIDs]uint16 // for each ID in seen, the index in fields of the last field with that ID
 
 	close, keepAlive, upgrade bool // connection options
 }
@@ -59,7 +59,7 @@ func (h *head) reset() {
 	*h = head{fields: h.fields[:0]}
 }
 
-// refuse ends the message.
+// refuse ends the scan after an error, and records the state for Explain.
 func (h *head) refuse() { h.state, h.refusedIn = stateEnd, h.state }
 
 // NumFields returns the number of field lines, including those that will not be forwarded.
@@ -87,12 +87,12 @@ func (h *head) last(id fieldID) []byte {
 	return v
 }
 
-// limits returns lim with defaults and bounds applied. If a limit was lowered since the last call, the scan may be
-// beyond it. Then the limit is where the scan is, and the message is refused there.
+// limits returns lim with defaults and bounds applied. If a limit was lowered since the last call, the scan may already
+// be beyond it. Such a limit is raised to the position of the scan, so that the message is refused there.
 func (h *head) limits(lim *Limits) Limits {
 	l := lim.resolved()
 	l.Head = max(l.Head, h.at)
-	l.Line = max(l.Line, h.at-h.line-len("\r\n")) // startLine adds them
+	l.Line = max(l.Line, h.at-h.line-len("\r\n")) // startLine adds the CRLF again
 	return l
 }
 
@@ -175,7 +175,7 @@ func (h *head) lineEnd(b []byte, i int) (n int, c code) {
 	return h.otherEnd(b, i)
 }
 
-// otherEnd is lineEnd for when there is no CRLF. In responses, LF alone is accepted, since small apps and
+// otherEnd is the slow path of lineEnd, for anything but CRLF. In responses, LF alone is accepted, since small apps and
 // scripts send it (RFC 9112, 2.2).
 func (h *head) otherEnd(b []byte, i int) (n int, c code) {
 	switch {
@@ -211,7 +211,9 @@ func nameError(c byte) code {
 // addField keeps the field line whose line end is at b[stop].
 func (h *head) addField(b []byte, stop int) code {
 	id, alias := lookup(b[h.line:h.mark])
-	unsent := alias && id == fieldClientAddress && !h.response // no proxy writes it so, and some apps would believe it
+	// A request field such as X_Real_IP is dropped, and the request is not refused. No proxy spells the name with "_",
+	// but some apps would take the value for the client's address.
+	unsent := alias && id == fieldClientAddress && !h.response
 	if alias && !unsent && !h.response {
 		return lookalikeName
 	}
@@ -219,7 +221,7 @@ func (h *head) addField(b []byte, stop int) code {
 		id = fieldOther
 	}
 	if id != fieldOther {
-		if h.seen.has(id) && (singletons.has(id) || !h.response && requestSingletons.has(id)) && !h.repeats(id, b[h.mark+1:stop]) {
+		if h.seen.has(id) && h.isSingleton(id) && !h.repeats(id, b[h.mark+1:stop]) {
 			return twice(id)
 		}
 		h.seen |= 1 << id
@@ -239,8 +241,14 @@ func (h *head) addField(b []byte, stop int) code {
 	return ok
 }
 
-// repeats reports whether a response only repeats its Content-Length (RFC 9112, 6.3, 5). Apps do that if they copy
-// the header of another response into theirs. It is rare, and must not make addField slower.
+// isSingleton reports whether the field may occur only once in this head.
+func (h *head) isSingleton(id fieldID) bool {
+	return singletons.has(id) || !h.response && requestSingletons.has(id)
+}
+
+// repeats reports whether the field is a second Content-Length of a response with the same value as the first (RFC
+// 9112, 6.3, 5). Apps send that if they copy the header of another response into theirs. The case is rare, so the
+// function is not inlined: it must not make addField slower.
 //
 //go:noinline
 func (h *head) repeats(id fieldID, value []byte) bool {
@@ -259,7 +267,7 @@ func twice(id fieldID) code {
 	return otherExpect
 }
 
-// isConnAuth reports whether a challenge or credentials sign in the connection, and not one request. NTLM
+// isConnAuth reports whether a challenge or credentials authenticate the whole connection, and not one request. NTLM
 // does that, and Negotiate may (RFC 4559, 6). Such a connection must never serve another client.
 func isConnAuth(v []byte) bool {
 	for l := (list{v}); ; {
@@ -274,13 +282,13 @@ func isConnAuth(v []byte) bool {
 	}
 }
 
-// MaxSetFields bounds a set of Fields.
+// MaxSetFields is the largest number of changes that NewEdit accepts.
 const MaxSetFields = 64
 
 // Fields are changes to the fields of a head. nil means none.
 type Fields struct {
-	names []string // to leave out, in lower case
-	lines []byte   // to add, as they stand in a head
+	names []string // the names of the fields to leave out, in lower case
+	lines []byte   // the field lines to add, each with its CRLF
 	fold  bool     // "_" in a name counts as "-"
 }
 
@@ -463,8 +471,8 @@ var clientAddressNames = []string{
 	"do-connecting-ip", "x-appengine-user-ip", "x-appengine-remote-addr", "x-azure-clientip", "x-azure-socketip",
 }
 
-// NamesClientAddress reports whether a field is one of those, such as X-Real-IP. [AppendRequest] sends them on only for a
-// trusted proxy.
+// NamesClientAddress reports whether name is a field in which proxies name the client, such as X-Real-IP (see
+// clientAddressNames). [AppendRequest] sends such fields on only for a trusted proxy.
 func NamesClientAddress(name []byte) bool {
 	id, _ := lookup(name)
 	return id == fieldClientAddress
@@ -494,7 +502,7 @@ const (
 	requestSingletons fieldSet = 1<<fieldHost | 1<<fieldExpect
 
 	// unremovable are fields that cannot be removed by naming them in Connection. They frame or route a message, or
-	// are a proxy's word about the client.
+	// carry what a proxy says about the client.
 	unremovable = forwarded | 1<<fieldHost | 1<<fieldContentLength | 1<<fieldTransferEncoding
 )
 
@@ -503,8 +511,8 @@ type knownName struct {
 	id    fieldID
 }
 
-// knownNames has the known names by their length and the low five bits of their first letter, which are the same in
-// both cases. So most fields need no comparison at all.
+// knownNames indexes the known names by their length and by the low five bits of their first letter, which are the same
+// in upper and lower case. So most fields need no comparison at all.
 var knownNames = func() (t [26][32][]knownName) {
 	add := func(name string, id fieldID) {
 		list := &t[len(name)][name[0]%32]
@@ -578,7 +586,8 @@ var fold = func() (t [256]byte) {
 	return t
 }()
 
-// isLookalike reports whether b, as long as lower, is lower but for case and "_" in place of "-".
+// isLookalike reports whether b equals the string lower, ignoring case and reading "_" as "-". Both must have the same
+// length.
 func isLookalike(b []byte, lower string) bool {
 	for i, c := range b {
 		if fold[c] != lower[i] {
@@ -588,7 +597,7 @@ func isLookalike(b []byte, lower string) bool {
 	return true
 }
 
-// equalFold reports whether the token b is lower but for ASCII case.
+// equalFold reports whether the token b equals the string lower, ignoring ASCII case.
 func equalFold(b []byte, lower string) bool {
 	if len(b) != len(lower) {
 		return false
@@ -618,8 +627,8 @@ func skipText(b []byte, i int) int {
 	for i+8 <= len(b) {
 		x := binary.LittleEndian.Uint64(b[i:])
 		y := x ^ ones*0x7f // zero where DEL is
-		// A top bit is set for each byte < 0x20 of x and < 0x01 of y. Borrows can set wrong ones above the
-		// first right one only.
+		// A top bit is set for each byte < 0x20 of x and < 0x01 of y. A borrow in the subtraction can set a bit
+		// wrongly, but only above the first real match, so the lowest set bit is always right.
 		m := ((x-ones*0x20)&^x | (y-ones)&^y) & tops
 		if m == 0 {
 			i += 8

@@ -2,16 +2,17 @@ package http1
 
 import "bytes"
 
-// A Liveness is what the head of a response tells of when its body is made.
+// A Liveness says whether a response's body is a live stream, produced in real time, as far as its head tells.
 type Liveness uint8
 
 const (
 	NotLive   Liveness = iota
-	MayBeLive          // video or audio, which may as well be a file that is converted
-	Live               // the pictures of a camera, or events
+	MayBeLive          // video or audio, which may be live or a file that is converted on the fly
+	Live               // a camera's pictures (multipart/x-mixed-replace), or server-sent events
 )
 
-// Liveness goes by the media type. A body with a length is not live, and nor is an attachment.
+// Liveness classifies the response by its media type. A body with a Content-Length is not live, and nor is an
+// attachment.
 func (r *Response) Liveness() Liveness {
 	if r.ContentLength >= 0 {
 		return NotLive
@@ -29,7 +30,7 @@ func (r *Response) Liveness() Liveness {
 	return l
 }
 
-// beginsWith ignores the case of letters.
+// beginsWith reports whether value begins with prefix, ignoring case.
 func beginsWith(value []byte, prefix string) bool {
 	return len(value) >= len(prefix) && bytes.EqualFold(value[:len(prefix)], []byte(prefix))
 }

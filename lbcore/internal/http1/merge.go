@@ -110,8 +110,9 @@ func (r *Request) DropField(i int) { r.fields[i].named = true }
 // Remove makes f remove a field. lower is its name in lower case.
 func (f *Fields) Remove(lower string) { f.Merge(&Fields{names: []string{lower}}) }
 
-// DropMatching keeps the fields whose names match a pattern from being sent on, except those that this package needs. A
-// name in a request also counts with "-" for its punctuation, since apps with CGI variables cannot tell the two apart.
+// DropMatching keeps the fields whose names match a pattern from being sent on, except those that this package needs.
+// In a request, a name is also matched with its punctuation replaced by "-", since apps that see fields as CGI
+// variables cannot tell the two spellings apart.
 func (h *head) DropMatching(patterns []*regexp.Regexp) {
 	const needed = hopByHop | rewritten | 1<<fieldDate
 	for _, p := range patterns {

@@ -21,12 +21,12 @@ func (c code) repairable() bool {
 // repairer finds the end of a head that needs repair. It never looks at a byte twice.
 type repairer struct {
 	active bool
-	start  int // of the status line
+	start  int // offset of the status line
 	at     int // next byte to look at
 }
 
-// headLength returns the length of the head at the start of b, or 0 if it is incomplete. It refuses what is not HTTP at
-// all, since that may never have an empty line.
+// headLength returns the length of the head at the start of b, or 0 if it is incomplete. It refuses at once bytes that
+// do not begin with "HTTP/", since another protocol may never send the empty line that ends a head.
 func (p *repairer) headLength(b []byte) (int, code) {
 	const protocol = "HTTP/"
 	for ; p.at < len(b); p.at++ {
@@ -111,7 +111,8 @@ func cutWord(b []byte) (word, rest []byte) {
 	return b, nil
 }
 
-// AppendText appends text with spaces for its control characters. CR, LF and NUL stay, since they must be refused.
+// AppendText appends text with its control characters replaced by spaces. Tabs stay. CR, LF and NUL stay too, so that
+// the message is still refused.
 func AppendText(dst, text []byte) []byte {
 	for _, c := range text {
 		dst = append(dst, cleanByte(c))
@@ -119,7 +120,7 @@ func AppendText(dst, text []byte) []byte {
 	return dst
 }
 
-// cleanByte returns a space for a control character that cannot end a line or a string, and else c.
+// cleanByte returns a space if c is a control character other than tab, CR, LF and NUL. Otherwise it returns c.
 func cleanByte(c byte) byte {
 	if c == 0x7f || c < ' ' && c != 0 && c != '\t' && c != '\r' && c != '\n' {
 		return ' '

@@ -7,12 +7,12 @@ import (
 
 // ResponseOptions says how a response is sent on to the client. All text is written as it is: it must not hold CR or LF.
 type ResponseOptions struct {
-	Minor     int     // the client's: 0 or 1, from Request.Minor
+	Minor     int     // the client's minor HTTP version: 0 or 1, from Request.Minor
 	KeepAlive bool    // the client's connection stays open after this response
 	Date      []byte  // IMF-fixdate to add where the backend gave no Date (RFC 9110, 6.6.1); empty: none is added
 	Via       []byte  // our pseudonym, appended as in Forward; empty: left out
-	Trailers  bool    // Trailer is sent on if the body is chunked, so that its trailers can be
-	Stream    bool    // the client's stream can carry trailers after any body, so Trailers applies to each
+	Trailers  bool    // forward the Trailer field if the body is chunked, because the trailers are forwarded too
+	Stream    bool    // both sides use HTTP/2, so Trailers also applies to bodies that are not chunked
 	Set       *Fields // fields to set in the final response; nil: none
 	Lines     []byte  // field lines, each with its CRLF, that the final response gains; empty: none
 }

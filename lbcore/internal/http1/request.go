@@ -17,13 +17,13 @@ type Request struct {
 	Body      Body   // None, Length or Chunked
 	KeepAlive bool   // the client wants to keep the connection (RFC 9112, 9.3)
 	Expect100 bool   // the client waits for 100 (Continue) before it sends the body (RFC 9110, 10.1.1)
-	Upgrade   []byte // protocols asked for in Upgrade, rightly and none of them HTTP; nil otherwise
+	Upgrade   []byte // the protocols in a valid Upgrade field that names no version of HTTP; nil otherwise
 
 	method, target, host span
 	unescaped            int // how many bytes of the target are not ASCII
 }
 
-// A span is a place in head.buf.
+// A span is a range of bytes in head.buf.
 type span struct{ start, end int }
 
 // Parse reads the head of a request at the start of buf. It returns the length of the head once it is complete,
@@ -61,7 +61,7 @@ func (r *Request) Path() []byte {
 	return path
 }
 
-// ConnAuth reports whether the request signs in its connection: see isConnAuth.
+// ConnAuth reports whether the request authenticates its whole connection: see isConnAuth.
 func (r *Request) ConnAuth() bool {
 	return r.seen.has(fieldAuthorization) && isConnAuth(r.last(fieldAuthorization))
 }
@@ -202,7 +202,7 @@ func version(b []byte) (minor int, done bool, c code) {
 	return 0, false, ok
 }
 
-// finish judges the message as a whole, once all of its fields are known.
+// finish validates the request as a whole, once all of its fields are known.
 func (r *Request) finish(lim Limits) code {
 	r.setSlices()
 	if r.unescaped > 0 {
@@ -238,7 +238,8 @@ func (r *Request) finish(lim Limits) code {
 	return ok
 }
 
-// escapeNonASCII returns a target as a browser would send it. curl sends such bytes as they were typed.
+// escapeNonASCII percent-encodes the non-ASCII bytes of a target, as a browser would. curl sends such bytes as they
+// were typed.
 func escapeNonASCII(target []byte) []byte {
 	const hex = "0123456789ABCDEF"
 	escaped := make([]byte, 0, 3*len(target))
@@ -331,7 +332,7 @@ func (r *Request) splitAbsolute(target []byte) code {
 	if i := bytes.IndexAny(authority, "/?"); i >= 0 {
 		authority = authority[:i]
 	}
-	if !validHost(authority) { // this includes user information: RFC 9110, 4.2.4
+	if !validHost(authority) { // this also refuses "user@host" (RFC 9110, 4.2.4)
 		return badTargetForm
 	}
 	start := r.target.start + n

@@ -4,7 +4,8 @@ import (
 	"strconv"
 )
 
-// A Response is the head of one response, as Parse found it. Reuse and slices as for Request.
+// A Response is the head of one response, as Parse found it. Like a Request, it can be reused, and its slices point
+// into the buffer given to Parse.
 type Response struct {
 	head
 
@@ -12,7 +13,7 @@ type Response struct {
 	Status        int    // 100 to 999
 	Reason        []byte // may be empty
 	Body          Body   // what follows on the wire: None for 1xx, 204, 304 and responses to HEAD
-	ContentLength int64  // value of Content-Length, -1 if absent; says something even where Body is None
+	ContentLength int64  // value of Content-Length, -1 if absent; also set where Body is None, as for HEAD
 	KeepAlive     bool   // the backend's connection may be used again once this, the final response, has been read
 	Upgrade       []byte // what a 101 switches to: after this head, the connection is no longer HTTP; else nil
 
@@ -66,7 +67,7 @@ func (r *Response) parseOrRepair(buf []byte, lim Limits, asked RequestInfo) (int
 	}
 	clean := appendRepaired(make([]byte, 0, n), buf[r.repair.start:n])
 	r.Reset()
-	lim.Head = min(len(clean), MaxHead) // it may have gained line ends
+	lim.Head = min(len(clean), MaxHead) // the repaired head may be longer, since LF has become CRLF
 	_, c = r.parse(clean, lim, asked)
 	return n, c
 }
@@ -77,7 +78,7 @@ func (r *Response) Interim() bool { return r.Status < 200 && r.Status != 101 }
 // Remove keeps the i-th field line from the client.
 func (r *Response) Remove(i int) { r.fields[i].named = true }
 
-// ConnAuth reports whether the response asks the client to sign in its connection: see isConnAuth.
+// ConnAuth reports whether the response asks the client to authenticate its whole connection: see isConnAuth.
 func (r *Response) ConnAuth() bool {
 	if r.Status != 401 && r.Status != 407 {
 		return false
@@ -200,7 +201,8 @@ func (r *Response) finish(asked RequestInfo) code {
 	r.KeepAlive = r.persistent(r.Minor) && !r.oddlyChunked(r.Minor)
 	switch {
 	case r.noContent():
-		// RFC 9110, 8.6: such a response must not announce content. If it does, some may follow.
+		// RFC 9110, 8.6: such a response must not announce content. If it does, the backend may send some, so the
+		// connection is not used again.
 		r.KeepAlive = r.KeepAlive && body.Kind != Chunked && body.Length == 0
 	case asked.Head || r.Status == 304:
 	case body.Kind == None:
@@ -241,20 +243,20 @@ func reasonOf(status int) string {
 	return otherReasons[status/100]
 }
 
-// An LocalReply is a whole response that a balancer gives itself.
+// A LocalReply is a whole response that the balancer makes itself, without a backend.
 type LocalReply struct {
 	Status    int     // 200 to 599
-	Location  []byte  // of a redirect; empty: none
+	Location  []byte  // the target of a redirect; empty: none
 	Type      string  // Content-Type of Body
 	Body      []byte  // left out for HEAD, 204 and 304
 	NoStore   bool    // adds Cache-Control: no-store
 	CloseConn bool    // adds Connection: close; without it the connection of a HTTP/1.0 client must be closed all the same
 	HeadOnly  bool    // the request was HEAD
-	Set       *Fields // what it sets or removes replaces the reply's own fields, except for that of NoStore
+	Set       *Fields // changes of fields; they override the reply's own, except the Cache-Control of NoStore
 
 	RetryAfter int    // seconds; 0: the field is left out
 	Challenge  string // WWW-Authenticate; empty: none
-	MayCache   bool   // Set may replace the field of NoStore, too
+	MayCache   bool   // Set may override the Cache-Control of NoStore, too
 }
 
 // AppendLocalReply appends a whole response.
@@ -285,7 +287,7 @@ func AppendLocalReply(dst []byte, a *LocalReply) []byte {
 		dst = append(dst, "Content-Length: "...)
 		dst = append(strconv.AppendInt(dst, int64(len(a.Body)), 10), "\r\n"...)
 	}
-	if noStore { // a lifetime that is meant for the backend's responses must not make a failure last
+	if noStore { // a Cache-Control in Set is meant for the backend's responses, and must not get an error cached
 		dst = a.Set.appendWithout(dst, "cache-control")
 	} else {
 		dst = a.Set.Append(dst)
@@ -300,8 +302,8 @@ func AppendLocalReply(dst []byte, a *LocalReply) []byte {
 	return append(dst, a.Body...)
 }
 
-// AppendError appends a. Its text body is the status and its reason, and is left out for HEAD. No cache may
-// store it. A status that is not from 200 to 599 becomes 500.
+// AppendError appends the reply a as an error response. Its text body is the status and its reason, and is left out for
+// HEAD. No cache may store it. A status that is not from 200 to 599 becomes 500.
 func AppendError(dst []byte, a *LocalReply) []byte {
 	e := *a
 	if e.Status < 200 || e.Status > 599 {

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// AddVary makes f add a name to Vary, unless the response would have that name or "*" there after f's changes so far. r is
-// nil for a local reply.
+// AddVary makes f add name to the response's Vary field. It does nothing if Vary, with f's changes so far, already
+// lists that name or "*". r is nil for a local reply.
 func (f *Fields) AddVary(r *Response, name string) {
 	covers := func(field, value []byte) bool {
 		return equalFold(field, "vary") && (listHas(value, []byte(name)) || listHas(value, []byte("*")))

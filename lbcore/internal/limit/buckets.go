@@ -2,9 +2,9 @@
 // pure except for its locks: the caller passes the time, and any goroutine may call. In steady state, nothing
 // is allocated.
 //
-// All loops of a process share one [Buckets] and one [Conns], so that a limit holds for the process. Each of
-// them has many parts with a lock of their own, which is held only to look at a few entries. A hash with a
-// secret seed spreads the sources over the parts.
+// All loops of a process share one [Buckets] and one [Conns], so that a limit holds for the process. Both are split
+// into shards, each with its own lock, which is held only to look at a few entries. A hash with a secret seed spreads
+// the sources over the shards.
 package limit
 
 import (
@@ -26,7 +26,7 @@ const DefaultPrefix6 = 64
 // Key is a source. Keys that differ in Of are different whatever their address.
 type Key struct {
 	hi, lo uint64
-	Of     uint32 // which limit this counts for, or by how long a prefix
+	Of     uint32 // separates keys with the same address: the number of a limit, or the length of the prefix
 }
 
 // KeyOf returns the source that the address a belongs to. a is in the form of As16. The source is all of an
@@ -49,8 +49,8 @@ func (k Key) hash(seed maphash.Seed) uint64 { return maphash.Comparable(seed, k)
 
 // Rate is a route.Rate, ready for use; the zero value is no limit.
 type Rate struct {
-	every time.Duration // until one token comes back, rounded up so that the rate is never exceeded
-	room  time.Duration // until the whole burst is back
+	every time.Duration // the time in which one token is refilled, rounded up so that the rate is never exceeded
+	room  time.Duration // the time in which an empty bucket is refilled completely
 }
 
 // NewRate makes a Rate of r, which must be within its bounds. nil means no limit.
@@ -69,8 +69,9 @@ func (r Rate) On() bool { return r.every > 0 }
 // and then is its new value. If the bucket is empty, nothing is taken, and wait is the time until the next
 // token.
 //
-// This is GCRA, which needs only one word for a bucket: the time at which it will be full again, at most room
-// and debt tokens from now. A later time comes from another rate, or from a loop whose clock is ahead, and is cut to that.
+// This is the generic cell rate algorithm (GCRA), which stores only one word for a bucket: the time at which it will be
+// full again. That time is at most r.room, plus the refill time of debt tokens, after now. A later time was computed
+// with another rate, or by a loop whose clock is ahead, and is cut to this bound.
 func (r Rate) take(full, now time.Duration, debt uint16) (then, wait time.Duration) {
 	full = r.cut(full, now, debt)
 	if late := full + r.every - now - r.room; late > 0 {
@@ -90,23 +91,25 @@ const (
 	MaxSources     = 1 << 22
 )
 
-// ways is how many sources share a lock. They also share their places if there is no more room.
+// ways is the number of entries in a set. The table is set-associative: a source's hash selects one set, and the source
+// may use any entry in it. Each set has its own lock.
 const ways = 8
 
-// blockSets is how many sets share a mark that there is something to collect.
+// blockSets is how many sets form a block. Each block has one flag in Buckets.used, so that Collect can skip idle
+// blocks.
 const blockSets = 64
 
 // Buckets holds the token buckets of sources, a bounded number of them: 32 bytes for each.
 //
-// A source whose bucket is full needs no entry, so an entry is free again as soon as the whole burst is back.
-// If there is no free entry for a new source, the source with the fullest bucket in the same place is
-// forgotten. So a flood of addresses that have each asked a little pushes out its own kind, and not the sources
-// that have used up their bucket. A source that was forgotten is treated as a new one. So a table that is too
-// small makes a limit looser, never stricter: no source can cause others to be refused.
+// A source whose bucket is full needs no entry, so an entry is free again as soon as its bucket has refilled. If a new
+// source finds no free entry in its set, the source with the fullest bucket in that set is forgotten. So in a flood of
+// addresses that each send a few requests, those addresses evict each other, and not the sources that have used up
+// their bucket. A source that was forgotten is treated as a new one. So a table that is too small makes a limit looser,
+// never stricter: no source can cause others to be refused.
 type Buckets struct {
 	seed maphash.Seed
-	sets []set         // a power of two
-	used []atomic.Bool // by block: a token was taken since Collect
+	sets []set         // the length is a power of two
+	used []atomic.Bool // for each block of sets: a token was taken there since the last Collect
 
 	keepsLow bool // see NewKeyBuckets
 }
@@ -118,19 +121,19 @@ type set struct {
 
 // entry is free once the time full has passed. So the zero value is free.
 type entry struct {
-	hi, lo uint64 // with of, its Key, whose padding the counters use
+	hi, lo uint64 // hi, lo and of are the Key, spelled out so that taken and debt fit into a Key's padding
 	of     uint32
-	taken  uint16        // tokens since Collect
+	taken  uint16        // tokens taken since the last Collect
 	debt   uint16        // tokens beyond the burst that other processes have taken
-	full   time.Duration // when the whole burst is back
+	full   time.Duration // when the bucket will be full again
 }
 
 func (e *entry) key() Key { return Key{e.hi, e.lo, e.of} }
 
 func (e *entry) is(k Key) bool { return e.lo == k.lo && e.hi == k.hi && e.of == k.Of }
 
-// NewBuckets makes room for n sources, MinSources to MaxSources, rounded up to a power of two. Hashing does not
-// spread them quite evenly: some places are full when half of the table is.
+// NewBuckets makes room for n sources, MinSources to MaxSources, rounded up to a power of two. Hashing does not spread
+// the sources quite evenly: some sets are already full when the table is half full.
 func NewBuckets(n int) *Buckets {
 	sets := blockSets
 	for sets*ways < n {
@@ -165,8 +168,8 @@ func (b *Buckets) Take(k Key, r Rate, now time.Duration) (wait time.Duration) {
 	return 0
 }
 
-// find returns the entry of k. If it has none, it gets the entry of the fullest bucket, which is a free one if
-// there is any.
+// find returns the entry of k. If k has no entry, find returns the entry to evict: the one with the fullest bucket,
+// which is a free entry if the set has any.
 func (s *set) find(k Key) *entry {
 	least := &s.entries[0]
 	for i := range s.entries {
@@ -190,13 +193,13 @@ type Conns struct {
 	seed  maphash.Seed
 	parts [connParts]connPart
 
-	others atomic.Pointer[map[Key]int32] // connections elsewhere; the map never changes
+	others atomic.Pointer[map[Key]int32] // each source's connections in other processes; the map is replaced, never changed
 }
 
 type connPart struct {
 	mu   sync.Mutex
 	open map[Key]int32
-	_    [40]byte // keeps the next part, of another core, out of the cache line
+	_    [40]byte // padding, so that cores that use neighbouring parts do not share a cache line
 }
 
 // NewConns makes an empty Conns.
@@ -210,8 +213,8 @@ func NewConns() *Conns {
 
 func (c *Conns) part(k Key) *connPart { return &c.parts[k.hash(c.seed)%connParts] }
 
-// Enter counts a connection of k. If k already has most connections, here and elsewhere, it returns false and counts
-// nothing.
+// Enter counts a connection of k. If k already has the limit of most connections, in this and the other processes
+// together, Enter returns false and counts nothing.
 func (c *Conns) Enter(k Key, most int) bool {
 	if others := c.others.Load(); others != nil {
 		most -= int((*others)[k])
@@ -227,7 +230,7 @@ func (c *Conns) Enter(k Key, most int) bool {
 	return true
 }
 
-// Open returns how many connections k has here.
+// Open returns how many connections k has in this process.
 func (c *Conns) Open(k Key) int {
 	p := c.part(k)
 	p.mu.Lock()

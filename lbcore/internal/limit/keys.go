@@ -5,28 +5,30 @@ import (
 	"time"
 )
 
-// KeyOfDigest returns the Key for a digest, whose Source is the same bytes again.
+// KeyOfDigest returns the Key for a digest. The Key's Source method returns the digest again.
 func KeyOfDigest(d [16]byte, of uint32) Key {
 	return Key{hi: binary.BigEndian.Uint64(d[:8]), lo: binary.BigEndian.Uint64(d[8:]), Of: of}
 }
 
-// NewKeyBuckets is NewBuckets for keys that a client can make up at no cost. All must have the same Rate.
+// NewKeyBuckets is NewBuckets for keys that a client can make up at no cost. All keys must be used with the same Rate.
 //
-// Such a table never forgets a bucket that is more than half empty, however many keys come. If all buckets in the place of
-// a new key are, that key has no room: see Peek.
+// Such a table never forgets a bucket that is more than half empty, however many keys come. If all buckets in the set
+// of a new key are that low, the table has no room for the key: see Peek.
 func NewKeyBuckets(n int) *Buckets {
 	b := NewBuckets(n)
 	b.keepsLow = true
 	return b
 }
 
-// mustKeep reports whether e may not give its place to another key.
+// mustKeep reports whether e must not be evicted for another key. A table from NewKeyBuckets keeps each bucket that is
+// more than half empty or has no whole token left.
 func (b *Buckets) mustKeep(e *entry, r Rate, now time.Duration) bool {
 	left := e.full - now
 	return b.keepsLow && (left > r.room/2 || left > r.room-r.every)
 }
 
-// Peek returns what Take would, and takes nothing. If k has no room, Take would let it pass uncounted.
+// Peek returns the wait that Take would return, but takes no token. hasRoom is false if the table has no room for k;
+// Take would then let k pass without counting it.
 func (b *Buckets) Peek(k Key, r Rate, now time.Duration) (wait time.Duration, hasRoom bool) {
 	s := &b.sets[b.setOf(k)]
 	s.mu.Lock()
@@ -35,7 +37,8 @@ func (b *Buckets) Peek(k Key, r Rate, now time.Duration) (wait time.Duration, ha
 	if !e.is(k) {
 		return 0, !b.mustKeep(e, r, now)
 	}
-	e.full = r.cut(e.full, now, e.debt) // or after a change of the rate, the wait would begin anew with each call
+	// Store the bounded time. Otherwise, after a change of the rate, the wait would begin anew with each call.
+	e.full = r.cut(e.full, now, e.debt)
 	_, wait = r.take(e.full, now, e.debt)
 	return wait, true
 }

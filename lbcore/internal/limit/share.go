@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Several processes can keep one limit together. Each decides alone, and now and then, beside the requests, reports
-// what it has allowed and learns what the others have.
+// Several processes can enforce one limit together. Each process decides on its requests alone. From time to time, in
+// the background, it reports what it has allowed and learns what the other processes have allowed.
 
 // Source returns the first address of a source, in the form of As16.
 func (k Key) Source() (a [16]byte) {
@@ -19,8 +19,8 @@ func (k Key) Source() (a [16]byte) {
 // Cost returns how long n tokens take to come back.
 func (r Rate) Cost(n int) time.Duration { return time.Duration(n) * r.every }
 
-// Collect calls f with each source that has taken tokens since the last call, and their number. f must be quick, and must
-// not use b.
+// Collect calls f with each source that has taken tokens since the last call, and the number of those tokens. f must be
+// quick, and must not use b.
 func (b *Buckets) Collect(f func(k Key, tokens int)) {
 	for block := range b.used {
 		if !b.used[block].Swap(false) {
@@ -35,7 +35,8 @@ func (b *Buckets) Collect(f func(k Key, tokens int)) {
 	}
 }
 
-// CollectAll is like Collect, but calls f with each source whose bucket is not full, and the time until it is.
+// CollectAll is like Collect, but calls f with each source whose bucket is not full, and the time until that bucket is
+// full.
 func (b *Buckets) CollectAll(now time.Duration, f func(k Key, fullIn time.Duration)) {
 	for block := range b.used {
 		b.each(block, func(e *entry) {
@@ -58,15 +59,17 @@ func (b *Buckets) each(block int, f func(*entry)) {
 	}
 }
 
-// Lower empties a bucket so far that it is not full before the given time, without the tokens that have not been collected
-// yet. It never fills one. If the processes together have allowed too much, the bucket is in debt.
+// Lower applies what other processes have allowed. It drains k's bucket so that the bucket is not full before the time
+// full, plus the refill time of the tokens that were taken here and not collected yet. It never adds tokens. If the
+// processes together have allowed too much, the bucket goes into debt.
 func (b *Buckets) Lower(k Key, r Rate, full, now time.Duration) {
 	s := &b.sets[b.setOf(k)]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.find(k)
 	if !e.is(k) {
-		if full <= max(now, e.full) || b.mustKeep(e, r, now) { // the bucket in its place is emptier, or must stay
+		// Do not evict another source's bucket if that one is emptier than k's would be, or must be kept.
+		if full <= max(now, e.full) || b.mustKeep(e, r, now) {
 			return
 		}
 		*e = entry{hi: k.hi, lo: k.lo, of: k.Of}
@@ -77,7 +80,8 @@ func (b *Buckets) Lower(k Key, r Rate, full, now time.Duration) {
 	}
 }
 
-// Collect calls f with each source that has connections here, and their number. f must be quick, and must not use c.
+// Collect calls f with each source that has connections in this process, and the number of those connections. f must be
+// quick, and must not use c.
 func (c *Conns) Collect(f func(k Key, open int)) {
 	for i := range c.parts {
 		p := &c.parts[i]
@@ -89,5 +93,6 @@ func (c *Conns) Collect(f func(k Key, open int)) {
 	}
 }
 
-// SetOthers says how many connections the sources have elsewhere. c keeps the map.
+// SetOthers says how many connections the sources have in other processes. c keeps the map, so the caller must not
+// change it afterwards.
 func (c *Conns) SetOthers(open map[Key]int32) { c.others.Store(&open) }

@@ -11,15 +11,15 @@ type ackState uint8
 
 const (
 	ackSent    ackState = iota // nothing was received since the last write
-	ackDelayed                 // bytes were received since then
-	ackPrompt                  // the kernel delays none until the next write
+	ackDelayed                 // bytes were received since the last write, so their acknowledgement may be delayed
+	ackPrompt                  // TCP_QUICKACK was set, so no acknowledgement is delayed until the next write
 )
 
 // Acknowledge makes the kernel acknowledge the bytes that have come, and those that come before the next write.
 func Acknowledge(fd int) { SetInt(fd, unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) }
 
-// Acknowledge is the function of the same name, for a socket of this loop. Call it when the peer must send more before
-// it gets an answer. It makes at most one system call between two writes, and none unless bytes were received.
+// Acknowledge is like the function [Acknowledge], for a socket of this loop. Call it when the peer must send more
+// before it gets an answer. It makes at most one system call between two writes, and none unless bytes were received.
 func (l *Loop) Acknowledge(fd int) {
 	if s := l.batches.socket(fd); s.ack == ackDelayed {
 		s.ack = ackPrompt

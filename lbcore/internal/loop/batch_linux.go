@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A busy loop spends much of its time on entering and leaving the kernel, above all in virtual machines. So in
-// a round with several events, it makes its small reads and writes together, by a ring:
+// A busy loop spends much of its time on entering and leaving the kernel, above all in virtual machines. So in a round
+// (one iteration of the loop) with several events, it batches its small reads and writes with io_uring:
 //
 //   - Sockets are read before their handlers are called, and [Loop.Receive] hands out the result. This is done
 //     for sockets that had little to read the last time.
@@ -18,18 +18,18 @@ import (
 // The methods below keep the order of all bytes, so that a handler sees no difference. Without io_uring, each
 // call is made at once.
 const (
-	fewWrites    = 16               // sent together; more would keep the other side waiting
+	fewWrites    = 16               // the most writes in one batch; a larger batch would keep the peers waiting
 	pieceSize    = 4 << 10          // the most that one of these reads or writes moves
-	flushTimeout = 30 * time.Second // for the peer of a closingSocket to acknowledge anything
+	flushTimeout = 30 * time.Second // a closingSocket is given up if its peer acknowledges nothing for this long
 )
 
-// FewEvents is the number of events up to which a round makes each call by itself. Tests change it.
+// FewEvents is the number of events up to which a round does not batch its system calls. Tests change it.
 var FewEvents = 1
 
 // batches has the reads and writes of one round.
 type batches struct {
-	ring    *ring // nil: there is none
-	on      bool  // this round uses it
+	ring    *ring // nil if io_uring is unavailable or has failed
+	on      bool  // the current round uses the ring
 	sockets []socket
 	reads   []batchOp
 	writes  []batchOp
@@ -39,26 +39,26 @@ type batches struct {
 
 // socket is what the loop knows about a descriptor. The descriptor's number is its index.
 type socket struct {
-	registered bool  // it is registered
-	small      bool  // it had little to read the last time
+	registered bool  // the descriptor is registered with the loop
+	small      bool  // the last read returned less than pieceSize, so the next read may be batched
 	guarded    bool  // see Loop.Guard
-	read       uint8 // 1 + its place in reads; 0: it has none
-	write      uint8 // the same in writes
+	read       uint8 // 1 + the index of the socket's operation in batches.reads; 0 if there is none
+	write      uint8 // the same for batches.writes
 	ack        ackState
-	leftover   *leftover // what a round has left behind, which is rare
+	leftover   *leftover // data left over from an earlier round; usually nil
 }
 
-// leftover is the state that outlives its round.
+// leftover holds the data of a socket that was not delivered by the end of a round.
 type leftover struct {
 	in   prefetched
-	out  []byte // the socket had no room for it
-	last bool   // the end of the stream comes after out
+	out  []byte // bytes that Write accepted, but for which the socket had no room
+	last bool   // CloseWrite is due once out has been written
 }
 
 // prefetched are bytes that were read before a handler asked for them.
 type prefetched struct {
 	data  []byte
-	errno syscall.Errno // follows data
+	errno syscall.Errno // the error to report after data has been handed out
 	more  bool          // the socket may have more
 }
 
@@ -69,7 +69,8 @@ type batchOp struct {
 	room []byte
 }
 
-// begin asks the kernel for a ring. Old kernels, containers and careful administrators refuse it.
+// begin sets up the io_uring. Old kernels, containers and careful administrators refuse that; the loop then works
+// without batching.
 func (b *batches) begin() {
 	ring, err := newRing(batch)
 	if err != nil {
@@ -96,7 +97,7 @@ func (b *batches) begin() {
 	}
 }
 
-// end makes the loop make each call at once from now on.
+// end closes the ring. From then on, the loop makes each system call by itself.
 func (b *batches) end() {
 	if b.ring != nil {
 		b.ring.close()
@@ -126,7 +127,8 @@ func (a *prefetched) empty() bool {
 	return len(a.data) == 0 && (a.errno == 0 || a.errno == unix.EAGAIN)
 }
 
-// readAhead begins a round with n events.
+// readAhead begins a round with n events. If the round uses the ring, it reads in one batch from the readable sockets
+// that had little to read the last time.
 func (l *Loop) readAhead(n int) {
 	b := &l.batches
 	if b.on = b.ring != nil && n > FewEvents; !b.on {
@@ -157,7 +159,7 @@ func (l *Loop) readAhead(n int) {
 	}
 }
 
-// finishRound ends a round.
+// finishRound sends the collected writes, and saves the bytes that were read ahead but that no handler has asked for.
 func (l *Loop) finishRound() {
 	b := &l.batches
 	if !b.on {
@@ -167,7 +169,7 @@ func (l *Loop) finishRound() {
 	for i := range b.reads {
 		p := &b.reads[i]
 		s := &b.sockets[p.fd]
-		if s.read != uint8(i+1) { // it was handed out, or the socket is closed
+		if s.read != uint8(i+1) { // Receive has handed out the result, or the socket is closed
 			continue
 		}
 		s.read, s.small = 0, false
@@ -185,7 +187,7 @@ func (s *socket) keep() *leftover {
 	return s.leftover
 }
 
-// Receive is the function of the same name, for a socket of this loop.
+// Receive is like the function [Receive], for a socket of this loop. It first returns the bytes that were read ahead.
 func (l *Loop) Receive(fd int, buf []byte) (n int, errno syscall.Errno) {
 	s := l.batches.socket(fd)
 	if a := l.batches.held(s); a != nil {
@@ -211,16 +213,17 @@ func (l *Loop) Receive(fd int, buf []byte) (n int, errno syscall.Errno) {
 	return n + k, errno
 }
 
-// Holds reports whether Receive has bytes that the socket no longer has.
+// Holds reports whether the loop has read ahead bytes, or an error, that Receive has not returned yet.
 func (l *Loop) Holds(fd int) bool {
 	a := l.batches.held(l.batches.socket(fd))
 	return a != nil && !a.empty()
 }
 
-// Direct must be called before a socket is read by other means than Receive.
+// Direct stops reading ahead from a socket. It must be called before the socket is read by other means than Receive.
 func (l *Loop) Direct(fd int) { l.batches.socket(fd).small = false }
 
-// Write is the function of the same name, for a socket of this loop.
+// Write is like the function [Write], for a socket of this loop. It may collect a small write, and send it later in the
+// round.
 func (l *Loop) Write(fd int, buf []byte) (n int, errno syscall.Errno) {
 	b := &l.batches
 	s := b.socket(fd)
@@ -249,7 +252,7 @@ func (l *Loop) Write(fd int, buf []byte) (n int, errno syscall.Errno) {
 	return len(buf), 0
 }
 
-// WriteLast is the function of the same name, for a socket of this loop.
+// WriteLast is like the function [WriteLast], for a socket of this loop. It first sends what Write has collected.
 func (l *Loop) WriteLast(fd int, buf []byte) (n int, errno syscall.Errno) {
 	if !l.Push(fd) {
 		return 0, unix.EAGAIN
@@ -257,7 +260,8 @@ func (l *Loop) WriteLast(fd int, buf []byte) (n int, errno syscall.Errno) {
 	return WriteLast(fd, buf)
 }
 
-// CloseWrite is the function of the same name, for a socket of this loop.
+// CloseWrite is like the function [CloseWrite], for a socket of this loop. It takes effect after the bytes that Write
+// has accepted are written.
 func (l *Loop) CloseWrite(fd int) {
 	if !l.Push(fd) {
 		l.batches.socket(fd).leftover.last = true
@@ -266,7 +270,8 @@ func (l *Loop) CloseWrite(fd int) {
 	l.batches.socket(fd).closeWrite(fd)
 }
 
-// Reset is the function of the same name, for a socket of this loop.
+// Reset is like the function [Reset], for a socket of this loop. It drops the collected bytes that the socket does not
+// take at once.
 func (l *Loop) Reset(fd int) {
 	if !l.Push(fd) {
 		l.batches.socket(fd).leftover.out = nil
@@ -300,7 +305,7 @@ func (s *socket) flush(fd int) bool {
 	}
 	n, errno := Write(fd, o.out)
 	if errno != 0 && errno != unix.EAGAIN {
-		n = len(o.out) // as in sent
+		n = len(o.out) // drop the bytes: the connection is gone, as its next event will tell
 	}
 	if o.out = o.out[n:]; len(o.out) > 0 {
 		return false
@@ -341,12 +346,13 @@ func (l *Loop) send() {
 	b.writes = b.writes[:0]
 }
 
-// closingSocket is a socket that was closed before it had taken all bytes. It is really closed when it has taken them.
+// closingSocket is the handler of a socket whose owner has closed it while the loop still had bytes to write. It closes
+// the descriptor once they are written, the connection breaks, or flushTimeout passes without progress.
 type closingSocket struct {
 	loop  *Loop
 	token Token
 	timer Timer
-	acked int64 // when the timer was set
+	acked int64 // how many bytes the peer had acknowledged when the timer was set
 }
 
 // deferClose turns the socket of an entry into a closingSocket, if it still has bytes to write.
@@ -360,7 +366,7 @@ func (l *Loop) deferClose(t Token, e *entry) bool {
 	return true
 }
 
-// Ready implements Handler. If possible, the bytes that were left have been written before this call.
+// Ready implements Handler. The loop has already tried to write the leftover bytes before it calls Ready.
 func (d *closingSocket) Ready(ev Events) {
 	if e := d.loop.lookup(d.token); ev&Broken != 0 || d.loop.Push(int(e.fd)) {
 		d.close()

@@ -8,12 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The size of a receive buffer includes the kernel's overhead, so it is up to twice its window.
+// The size of a receive buffer includes the kernel's overhead, so it is up to twice the TCP window that the socket
+// offers.
 
-// DefaultWindow is what a new socket offers, unless net.ipv4.tcp_rmem was changed.
+// DefaultWindow is the receive window that a new TCP socket offers, unless net.ipv4.tcp_rmem was changed.
 const DefaultWindow = 64 << 10
 
-// LimitUnsent makes a TCP socket take no more while n bytes wait that it could not send yet.
+// LimitUnsent makes a TCP socket accept no more writes while it holds n bytes that it could not send yet.
 func LimitUnsent(fd, n int) { SetInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, n) }
 
 func memoryInfo(fd int) (info [unix.SK_MEMINFO_VARS]uint32) {
@@ -29,7 +30,7 @@ func Buffered(fd int) int64 {
 	return int64(info[unix.SK_MEMINFO_RMEM_ALLOC]) + int64(max(info[unix.SK_MEMINFO_WMEM_QUEUED], info[unix.SK_MEMINFO_WMEM_ALLOC]))
 }
 
-// ReceiveBuffer is that of a TCP socket, as it was at one moment.
+// ReceiveBuffer is a snapshot of the state of a TCP socket's receive buffer.
 type ReceiveBuffer struct {
 	RTT time.Duration // the shortest round trip to the peer
 
@@ -37,10 +38,11 @@ type ReceiveBuffer struct {
 	size, queued int
 	promised     int  // the largest window that the peer may have been offered
 	segment      int  // the size of the peer's segments
-	closed       bool // the peer was told to send nothing more
+	closed       bool // the advertised window is 0, so the peer cannot send
 }
 
-// ReceiveBufferOf returns false for a socket that is not TCP, and for a negative fd.
+// ReceiveBufferOf returns the state of fd's receive buffer. It returns false for a socket that is not TCP, and for a
+// negative fd.
 func ReceiveBufferOf(fd int) (ReceiveBuffer, bool) {
 	if fd < 0 {
 		return ReceiveBuffer{}, false
@@ -66,14 +68,16 @@ func ReceiveBufferOf(fd int) (ReceiveBuffer, bool) {
 // maxSettable is the default of net.core.rmem_max. SO_RCVBUF silently cuts a larger window down to it.
 const maxSettable = 208 << 10
 
-// maxExcess is how much a buffer may hold when it shrinks. The peer can send nothing until that has been read.
+// maxExcess is the most that a buffer may hold if Fit is to shrink it regardless of its contents. The peer can then
+// send nothing until the excess has been read.
 const maxExcess = 3 * DefaultWindow
 
-// Fit sizes the buffer for about that window, or to hold spool bytes if that is more, and ends the kernel's own tuning of it.
-// It never takes back room that is promised, or the kernel would drop bytes. It takes back filled room only from a small
-// buffer, such as the one with which each client begins.
+// Fit sizes the buffer for about the given window, and turns the kernel's autotuning off. spool is how many bytes the
+// buffer should be able to store for a slow reader; if that is more than window, it determines the size. Fit never
+// takes back room that the peer has been offered, or the kernel would drop bytes. It shrinks a buffer below its
+// contents only if they are small (maxExcess), as in the buffer with which each client begins.
 func (b ReceiveBuffer) Fit(window, spool int) {
-	window = max(window, 2*b.segment) // a sender waits for room for a whole one
+	window = max(window, 2*b.segment) // a sender waits until the window has room for a whole segment
 	room := max(window, spool)
 	switch least := max(room, b.queued+b.promised); {
 	case b.size <= room:
@@ -83,17 +87,20 @@ func (b ReceiveBuffer) Fit(window, spool int) {
 	case b.size > 3*least && least <= maxSettable:
 		shrinkWindow(b.fd, least)
 	}
-	// A spool fills by small windows. A large one would make the peer grow its own buffer, and then wait long for room in it.
+	// Keep the window small even if the buffer is large for spooling. A large window would make the peer grow its own
+	// send buffer, and the peer would then wait long for room in that buffer.
 	SetInt(b.fd, unix.IPPROTO_TCP, unix.TCP_WINDOW_CLAMP, max(window, b.promised))
 	setAutotuning(b.fd, false)
 }
 
-// OfferWindow tells the peer of room that was made in a full buffer. The kernel does that only after a read.
+// OfferWindow makes the kernel send a window update after a full buffer was enlarged. The kernel sends one only after a
+// read, so OfferWindow peeks at a byte.
 func OfferWindow(fd int) {
 	_, _, _ = unix.Recvfrom(fd, make([]byte, 1), unix.MSG_PEEK|unix.MSG_DONTWAIT)
 }
 
-// setAutotuning says whether the kernel may grow the receive buffer. Before Linux 5.14 it returns false.
+// setAutotuning allows or forbids the kernel to grow the receive buffer, and reports success. It fails before Linux
+// 5.14.
 func setAutotuning(fd int, on bool) bool {
 	locks := unix.SOCK_RCVBUF_LOCK
 	if on {
@@ -102,7 +109,8 @@ func setAutotuning(fd int, on bool) bool {
 	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BUF_LOCK, locks) == nil
 }
 
-// shrinkWindow does nothing on a kernel that could not grow the window again.
+// shrinkWindow shrinks the receive buffer. It does nothing on a kernel without SO_BUF_LOCK, where the buffer could not
+// grow again afterwards.
 func shrinkWindow(fd, window int) {
 	if setAutotuning(fd, false) {
 		SetInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, window)
@@ -110,8 +118,8 @@ func shrinkWindow(fd, window int) {
 	}
 }
 
-// growWindow uses that the kernel makes room for a low-water mark, up to net.ipv4.tcp_rmem. SO_RCVBUF would stop at
-// net.core.rmem_max, which is far less on most hosts.
+// growWindow grows the receive buffer by briefly raising SO_RCVLOWAT: the kernel makes room for the low-water mark, up
+// to net.ipv4.tcp_rmem. SO_RCVBUF would stop at net.core.rmem_max, which is far less on most hosts.
 func growWindow(fd, window int) {
 	setAutotuning(fd, true)
 	SetInt(fd, unix.SOL_SOCKET, unix.SO_RCVLOWAT, window)
