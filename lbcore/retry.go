@@ -9,38 +9,40 @@ import (
 	"time"
 )
 
-// retryState is what one request has been through in its pool. Exchanges, tunnels and subrequests each have one, and carry
-// out the steps that it returns.
+// retryState records the failures and pauses of one request in its pool. Exchanges, tunnels and subrequests each have a
+// retryState, and carry out the steps that its methods return.
 type retryState struct {
-	pickRequest               // tried has the backends on which it failed, or which took too long
-	last        *Backend      // on which it failed last
-	slow        *Backend      // the last one that it left only because it took too long
-	resent      bool          // it was repeated although a backend may have received it
-	pausedFor   time.Duration // the sum of its pauses
+	pickRequest               // its field tried lists the backends that failed the request, or took too long
+	last        *Backend      // the backend that the request left most recently
+	slow        *Backend      // the last backend that the request left only because it took too long
+	resent      bool          // the request was sent again although a backend may have received it
+	pausedFor   time.Duration // how long the request has paused in total
 }
 
-// backendFacts is what health knows of the backend on which an attempt has failed.
+// backendFacts describes the health of the backend on which an attempt has failed.
 type backendFacts struct {
-	gone       bool // it is down, or has left its pool
-	overdue    bool // its outage has lasted for longer than a short restart
-	mayReturn  bool // it has an outage, and its checks have not given it up yet
+	gone       bool // the backend is down, is in maintenance, or has left its pool
+	overdue    bool // the backend's outage has lasted longer than a short restart (PoolConfig.RestartWait)
+	mayReturn  bool // the backend has an outage, but its time to restart has not run out yet
 	othersLeft bool // the pool has another backend in use that may serve
 }
 
-// retryDecision says what may follow a failure. Of the choices from stay to pause, the first that is possible is taken.
+// retryDecision lists what a request may do after a failure. The fields from stay to pause are choices in order of
+// preference: afterFailure takes the first choice that is allowed and possible.
 type retryDecision struct {
-	stay    bool          // the same backend, on a new connection
-	another bool          // another backend that is in use
-	same    bool          // the same backend, since there is no other
-	backup  bool          // a backup, although it is not in use yet
-	wait    bool          // the attempt goes on
-	pause   time.Duration // a pause, and then a new attempt
+	stay    bool          // retry on the same backend, with a new connection
+	another bool          // retry on another backend that is in use
+	same    bool          // retry on the same backend, if no other backend is available
+	backup  bool          // retry on a backup, although the pool does not use its backups yet
+	wait    bool          // keep waiting for the current attempt
+	pause   time.Duration // pause for this long, and then make a new attempt
 
-	free   bool // the retry budget does not apply; it never does to a backup or a pause
+	free   bool // the retry is not charged to the retry budget; a backup or a pause never is
 	status int  // the client's response if no choice is possible
 }
 
-// decideRetry returns what may follow a failed attempt. It is pure. Data comes before errors, and errors before waits.
+// decideRetry returns what a request may do after a failed attempt. It has no side effects. Its priorities are, in this
+// order: protect the app's data, spare the client an error, and keep the client's wait short.
 func decideRetry(f failure, r *retryState, b backendFacts, cfg *PoolConfig) retryDecision {
 	d := retryDecision{status: 502, wait: f.kind == declaredDown || f.kind == unacked}
 	if f.kind == serverTimeout || f.kind == connectTimeout {
@@ -55,15 +57,16 @@ func decideRetry(f failure, r *retryState, b backendFacts, cfg *PoolConfig) retr
 		return d
 	}
 
-	// A healthy backend may close a kept connection at any time, or lose a SYN. A pinned request then stays with it, except
-	// for its last retry. With a strict hash it never leaves.
+	// A healthy backend may close a kept connection at any time, or lose a SYN. After such a failure, a pinned request
+	// stays with its backend, except for its last retry. With a strict hash, the request never leaves its backend.
 	retriesLeft, bound := r.retriesLeft(cfg), f.pinned && cfg.Hash.Strict
 	d.another = retriesLeft > 0
 	d.same = d.another && f.kind == connClosed && f.reused
 	d.stay = f.pinned && (retriesLeft > 1 || bound && d.another) && (d.same || f.kind == connectTimeout)
 
-	// A closed kept connection is no sign of overload. Nor are the requests that have waited for a backend, which all leave
-	// it at once.
+	// The retry budget protects overloaded backends, so two kinds of retry are exempt. One follows a closed kept
+	// connection, which is no sign of overload. The other is that of a request that has waited for its backend: such
+	// requests all leave the backend at once, and would use up the budget.
 	waited := f.kind.isSilence(f.err) && (f.pinned || b.gone) || f.refused() && (f.pinned || r.pausedFor > 0)
 	d.free = waited || d.same && !f.streamReset
 
@@ -75,20 +78,23 @@ func decideRetry(f failure, r *retryState, b backendFacts, cfg *PoolConfig) retr
 		return d
 	}
 
-	// During a short restart, pinned clients and backups are left as they are. After that, a request pauses only if nothing
-	// else can serve it. A session on a backup would outlast the restart, and a database would then have two writers.
+	// The backend seems to be restarting. While the restart is short, pinned clients do not move and backups are not
+	// used. After that, a request pauses only if no other backend can serve it. A TCP session, or a request to a pool
+	// with CloseOnDown, never goes to a backup here: its session would outlast the restart, and a database would then
+	// have two writers.
 	short := !b.overdue && !f.hurried && r.pausedFor < cfg.restartWait()
 	d.another = d.another && !(short && f.pinned) && !bound
 	keepsWriter := f.tcp || cfg.CloseOnDown
 	d.backup = !short && !keepsWriter && !b.othersLeft && !bound
 	d.pause = cfg.pauseAfter(r.pausedFor, b.mayReturn)
-	if d.pause > 0 && f.unread() { // it is repeated only once, so the app must have closed its port by then
+	// The request may be repeated only once, so the pause must last until the stopping app has closed its port.
+	if d.pause > 0 && f.unread() {
 		d.pause = max(d.pause, maxRestartPause)
 	}
 	return d
 }
 
-// Without PoolConfig.RetryDelay, the pauses of a request grow from the first of these to the second.
+// Without PoolConfig.RetryDelay, the pauses of a request grow from minRestartPause to maxRestartPause.
 const minRestartPause, maxRestartPause = 50 * time.Millisecond, 500 * time.Millisecond
 
 // restartWait returns how long a short restart takes at most.
@@ -99,13 +105,14 @@ func (c *PoolConfig) restartWait() time.Duration {
 	return time.Duration(*c.Retries) * c.RetryDelay
 }
 
-// timesOutages reports whether waits follow the backend's outage. A RetryDelay gives each request the same pauses instead.
+// timesOutages reports whether a request's wait depends on how long the backend's outage has lasted. With a RetryDelay
+// it does not: every request then gets the same pauses.
 func (c *PoolConfig) timesOutages() bool {
 	return c.RestartWait > 0 && c.RetryDelay == 0 && *c.Retries > 0
 }
 
-// pauseAfter returns the next pause of a request that has paused so long in all, or 0 if it has waited enough. awaited says
-// that a backend is still expected back.
+// pauseAfter returns the next pause of a request, or 0 if the request has waited enough. paused is the sum of its
+// pauses so far. awaited says that a backend is still expected to come back.
 func (c *PoolConfig) pauseAfter(paused time.Duration, awaited bool) time.Duration {
 	limit := c.restartWait()
 	if awaited && c.timesOutages() {
@@ -123,16 +130,16 @@ func isAbandoned(repeatable bool, closedAfter time.Duration) bool {
 	return !repeatable && gaveUp(closedAfter)
 }
 
-// gaveUp reports whether a client that has closed its side so long after its request has stopped waiting for the response.
-// One that only half-closes does so at once.
+// gaveUp reports whether a client has stopped waiting for the response, judging by how long after its request it closed
+// its side. A client that only half-closes, and still waits, does so right after the request.
 func gaveUp(closedAfter time.Duration) bool { return closedAfter >= 100*time.Millisecond }
 
 // nextStep is what a request does after a failure. If only status is set, its client gets that error.
 type nextStep struct {
-	pickResult               // an attempt on that backend, or the queue
-	same       bool          // that attempt takes over the failed one's place within maxconn
-	wait       bool          // the failed attempt goes on
-	pause      time.Duration // then pickAfterPause follows
+	pickResult               // the backend for the next attempt, or full if the request must queue
+	same       bool          // the next attempt takes over the failed attempt's place within the backend's maxconn
+	wait       bool          // keep waiting for the current attempt
+	pause      time.Duration // pause for this long, and then call pickAfterPause
 	status     int
 }
 
@@ -158,15 +165,15 @@ func (r *retryState) afterFailure(v *poolView, b *Backend, f failure) nextStep {
 	if next.none() && !f.hedged {
 		next.pause = d.pause
 	}
-	if next.pause > 0 && f.refused() { // that took no time, so all backends may be tried again
+	if next.pause > 0 && f.refused() { // a refusal costs no time, so all backends may be tried again
 		clear(r.tried)
 		r.tried = r.tried[:0]
 	}
 	return next
 }
 
-// afterDelay returns the backend for a second attempt beside the one on b, which takes long to connect. A hedge never
-// queues.
+// afterDelay picks the backend for a hedge: a second attempt beside the attempt on b, which is slow to connect. A hedge
+// never queues, so the result is empty if no backend has room.
 func (r *retryState) afterDelay(v *poolView, b *Backend, pinned bool) pickResult {
 	if pinned || r.retriesLeft(v.cfg) <= 0 || !v.spendRetry(r.slot) {
 		return pickResult{}
@@ -204,7 +211,8 @@ func (r *retryState) pickForRetry(v *poolView, failed *Backend, d retryDecision,
 		bad := slices.DeleteFunc(slices.Clone(r.tried), func(b *Backend) bool { return b == r.slow })
 		got = v.pickFirst(slices.Concat(v.avail, v.avoided), append(bad, failed))
 		got.full = false // the queue does not wait for such a backend
-	case !r.resent: // the others were only slow, which may be over, and this one is probably lost
+	case !r.resent:
+		// The other backends were only slow, and may have recovered, whereas the failed backend is probably lost.
 		return r.pickWithout(v, []*Backend{failed})
 	}
 	return got
@@ -214,8 +222,9 @@ func (r *retryState) pickWithout(v *poolView, backends []*Backend) pickResult {
 	return v.pick(pickRequest{slot: r.slot, key: r.key, tried: backends, scratch: r.scratch})
 }
 
-// pickAfterPause picks among all backends. An app that restarts is back before its checks say so. So if none is up, the last
-// one is tried again, unless the pool's clients must never be with a backend that is down.
+// pickAfterPause picks among all backends, including those already tried. An app that restarts is back before its
+// checks say so. So if no backend is up, the one that failed last is tried again, unless the pool has CloseOnDown,
+// whose clients must never be connected to a backend that is down.
 func (r *retryState) pickAfterPause(v *poolView, pause time.Duration) pickResult {
 	r.pausedFor += pause
 	r.toBackup = false
@@ -231,7 +240,7 @@ func (r *retryState) pickAfterPause(v *poolView, pause time.Duration) pickResult
 	return got
 }
 
-// pauseForBackend returns the pause of a request that has found no backend, or 0 if none is expected.
+// pauseForBackend returns the pause of a request that has found no backend, or 0 if no backend is expected to appear.
 func (r *retryState) pauseForBackend(v *poolView) time.Duration {
 	awaited := v.pool.proxy.engine.now() < v.awaitedUntil
 	if cameInTime := r.pausedFor > 0 && v.awaitedUntil != 0; !awaited && !cameInTime {
@@ -258,14 +267,17 @@ type failure struct {
 	streamReset bool // the backend has reset this request alone, and keeps the connection
 
 	repeatable bool // the method only reads (RFC 9110, 9.2.1), and there is no body
-	replayable bool // all bytes that were taken from the client are still at hand
+	replayable bool // all bytes that were read from the client are still buffered, and can be sent again
 	pinned     bool // the client would lose its session at another backend
-	tcp        bool // it is a TCP session, and no HTTP request
+	tcp        bool // the attempt is for a TCP session, not an HTTP request
 	hedged     bool // another attempt of the request is still under way
-	hurried    bool // the request has no time, or its loop no room, to wait for a certain backend
+	// hurried says that the request should not wait for one particular backend: its deadline is near, or too many
+	// requests on its loop are pausing already.
+	hurried bool
 }
 
-// mayHaveActed reports whether the backend may have acted upon the request. One that acknowledged nothing has not.
+// mayHaveActed reports whether the backend may have acted upon the request. If the backend has acknowledged no byte, it
+// counts as not having acted.
 func (f failure) mayHaveActed() bool { return f.sent && f.kind != unacked }
 
 func (f failure) unaccepted() bool { return f.kind == connectFailed || f.kind == connectTimeout }
@@ -286,10 +298,10 @@ const (
 	connectFailed  failureKind = iota + 1 // refused, unreachable
 	connectTimeout                        // no response to the handshake
 	connClosed                            // connection ended before any byte of a response
-	declaredDown                          // checks took the backend down while it was silent
+	declaredDown                          // health checks declared the backend down while the attempt waited for it
 	malformed                             // the response's head is malformed or was cut
 	serverTimeout                         // no response in time
-	unacked                               // what was sent was not acknowledged (by TCP) when it was due
+	unacked                               // the backend's TCP did not acknowledge the request in time
 )
 
 // isSilence reports whether a failure of this kind, with this error, says only that no answer has come.
@@ -355,13 +367,15 @@ func (v *poolView) factsOf(b *Backend) backendFacts {
 	f := backendFacts{gone: b.gone(), othersLeft: v.trustsAnotherThan(b)}
 	if o, now := b.status.Load().outage, v.pool.proxy.checks.now(); v.cfg.timesOutages() && o.lasts(now, b.received()) {
 		f.overdue = now-o.first >= v.cfg.RestartWait
-		f.mayReturn = !o.relapsed && now < o.restartBy+maxRestartPause // by then the pool knows who follows it
+		// The extra pause gives the pool time to choose the backend that takes over.
+		f.mayReturn = !o.relapsed && now < o.restartBy+maxRestartPause
 	}
 	return f
 }
 
-// awaitedUntil returns poolView.awaitedUntil for the view that follows old, which is nil for a new pool. A backend is awaited
-// before the first Set, and after the last one has drained or left, as an app does that restarts with its agent. p.mu is held.
+// awaitedUntil computes poolView.awaitedUntil for next, the view that replaces old. old is nil for a new pool. Requests
+// wait for a backend in two cases: before the first Set, and after the last backend has drained or left, which happens
+// when an app restarts together with its agent. p.mu is held.
 func (p *Pool) awaitedUntil(old, next *poolView) time.Duration {
 	stays := func(b *Backend) bool { return !b.drain.Load() }
 	wait := p.cfg.restartWait()
@@ -376,7 +390,7 @@ func (p *Pool) awaitedUntil(old, next *poolView) time.Duration {
 	case slices.ContainsFunc(p.backends, stays), len(p.maintenance) > 0:
 		return 0
 	case p.cfg.timesOutages():
-		wait *= 2 // it was the last hope
+		wait *= 2 // no other backend is left to serve the requests, so they wait longer
 	}
 	return p.proxy.engine.now() + wait
 }

@@ -2,9 +2,9 @@ package lbcore
 
 import "time"
 
-// RetryBudget bounds how many requests of a pool are sent again, so that retries do not finish off overloaded
-// backends. Over the last ten seconds, these may be Percent of the requests, and PerSecond more for each
-// second. Its fields have no defaults, so an empty budget allows no retry.
+// RetryBudget bounds how many requests of a pool are sent again, so that retries do not finish off overloaded backends.
+// Over the last ten seconds, the retries may amount to Percent of the requests, plus PerSecond for each second. The
+// fields have no defaults, so an empty budget allows no retry.
 type RetryBudget struct {
 	Percent   int // 0 to 100
 	PerSecond int // so that a pool with little to do may retry, too; 0 to 10,000
@@ -19,8 +19,8 @@ func (b *RetryBudget) check(bad func(string, ...any)) {
 // budgetSeconds is how many seconds a budget looks back.
 const budgetSeconds = 10
 
-// retryWindow counts one loop's requests and retries to a pool in each of the last seconds. It is pure: now is any clock
-// that does not go back.
+// retryWindow counts one loop's requests and retries to a pool, for each of the last budgetSeconds seconds. It reads no
+// clock: the caller passes now, from any clock that does not go back.
 type retryWindow struct {
 	second int64 // the newest second
 	counts [budgetSeconds]struct{ requests, retries int }
@@ -43,7 +43,8 @@ func (s *retryWindow) request(now time.Duration) {
 	s.counts[s.second%budgetSeconds].requests++
 }
 
-// retry reports whether a request may be sent again, and counts it then. PerSecond is shared by all loops.
+// retry reports whether the budget allows another retry, and counts the retry if so. Each loop gets an equal part of
+// PerSecond.
 func (s *retryWindow) retry(now time.Duration, b *RetryBudget, loops int) bool {
 	s.advance(now)
 	requests, retries := 0, 0
@@ -59,7 +60,8 @@ func (s *retryWindow) retry(now time.Duration, b *RetryBudget, loops int) bool {
 	return true
 }
 
-// spendRetry spends some of a slot's retry budget, and reports whether there was any left.
+// spendRetry charges one retry to the budget of a slot, and reports whether the budget allowed it. Each loop has a
+// slot, and the last slot is for subrequests.
 func (v *poolView) spendRetry(slot int) bool {
 	n, loops := &v.slots[slot], len(v.slots)-1
 	if slot == loops { // subrequests have a budget of their own

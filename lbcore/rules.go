@@ -10,8 +10,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// MaxRuleFields bounds the lines that a rule sets, adds and removes: in requests, and in responses together with
-// those of its frontend.
+// MaxRuleFields bounds the header lines that a rule sets, adds and removes. The bound applies to requests and responses
+// separately. For responses, the frontend's own header lines count too.
 const MaxRuleFields = http1.MaxSetFields
 
 // ruleset has a frontend's rules in the form that requests need. Only its counters change.
@@ -20,36 +20,36 @@ type ruleset struct {
 	actions []ruleAction // one for each rule
 }
 
-// ruleAction is the part of a rule that its table does not know.
+// ruleAction says what to do with a request that has matched a rule. The route.Table only does the matching.
 type ruleAction struct {
 	*route.Rule
-	index         int // in the table
+	index         int // the rule's position in ruleset.table
 	filters       filterChain
 	pool          *Pool         // nil: the rule names none, or there is no such pool
 	splitPools    []*Pool       // one for each of Split; nil where there is no such pool
-	requestEdits  *http1.Fields // changes of requests
-	responseEdits *http1.Fields // changes of responses, including those of the frontend
-	host          []byte        // the Host for backends; empty: the client's
+	requestEdits  *http1.Fields // changes to the headers of requests
+	responseEdits *http1.Fields // changes to the headers of responses, including the frontend's changes
+	host          []byte        // the Host header for backends; empty: the client's Host is kept
 	count         *ruleCount
 	rate          limit.Rate
-	rateID        uint32    // identifies the buckets of rate
-	auth          *userList // whose users may send such requests; nil: there is no restriction
+	rateID        uint32    // tells the buckets of this rule's rate from those of other rules
+	auth          *userList // the users who may send such requests; nil: there is no restriction
 }
 
-// ruleCount counts the requests that matched a rule. It lives as long as the rule's name.
+// ruleCount counts the requests that matched a rule. The counts survive a reload as long as the rule keeps its name.
 type ruleCount []ruleSlot
 
-// ruleSlot is a loop's own part.
+// ruleSlot is one loop's part of a ruleCount.
 type ruleSlot struct {
 	requests, limited atomic.Uint64
 	_                 [48]byte // keeps the next slot, of another core, out of the cache line
 }
 
-// RuleSnapshot is one rule.
+// RuleSnapshot has the counters of one rule.
 type RuleSnapshot struct {
 	Name     string
-	Requests uint64 // that matched it since it exists
-	Limited  uint64 // of these, requests beyond its rate
+	Requests uint64 // requests that have matched the rule since it was added
+	Limited  uint64 // the part of Requests that exceeded the rule's rate limit
 }
 
 // effectiveRules returns the rules as they apply before any sign-in service has answered.
@@ -57,14 +57,15 @@ func (c *FrontendConfig) effectiveRules() []route.Rule {
 	return route.FailClosed(c.Rules, c.Filters)
 }
 
-// newRules makes the rules of a view, or returns nil if there are none. was are the current rules.
+// newRules builds the ruleset for a new view of the frontend, or returns nil if there are no rules. was is the ruleset
+// in use, or nil. A rule that keeps its name takes over its counters and rate buckets from was.
 func (f *frontend) newRules(c *FrontendConfig, pools map[string]*Pool, was *ruleset) *ruleset {
 	if len(c.Rules) == 0 {
 		return nil
 	}
 	table, err := route.CompileFrontend(c.effectiveRules(), c.Pool, c.RawPaths)
 	if err != nil {
-		panic(err) // it was checked
+		panic(err) // checkRules has accepted the rules
 	}
 	before := map[string]*ruleAction{}
 	if was != nil {
@@ -74,12 +75,12 @@ func (f *frontend) newRules(c *FrontendConfig, pools map[string]*Pool, was *rule
 	}
 	keys := map[string]*userList{}
 	for i := range c.Auth {
-		keys[c.Auth[i].Name], _ = newUserList(&c.Auth[i]) // which was checked
+		keys[c.Auth[i].Name], _ = newUserList(&c.Auth[i]) // the configuration was validated before
 	}
 	rs := &ruleset{table: table}
 	for i := range table.Rules() {
 		a := ruleAction{Rule: table.Rule(i), pool: pools[table.Rule(i).Pool], index: i}
-		a.requestEdits, a.responseEdits, a.host, _ = c.edits(a.Rule) // they were checked before
+		a.requestEdits, a.responseEdits, a.host, _ = c.edits(a.Rule) // checkRules has ruled out an error
 		a.rate, a.auth = limit.NewRate(a.Rate), keys[a.Auth]
 		for _, s := range a.Split {
 			a.splitPools = append(a.splitPools, pools[s.Pool])
@@ -96,7 +97,7 @@ func (f *frontend) newRules(c *FrontendConfig, pools map[string]*Pool, was *rule
 	return rs
 }
 
-// edits returns what a rule changes in heads.
+// edits returns a rule's changes to the headers of requests and responses, and the Host that the rule sets, if any.
 func (c *FrontendConfig) edits(r *route.Rule) (request, response *http1.Fields, host []byte, err error) {
 	e := http1.Edit{Add: r.AddRequest, Remove: r.RemoveRequest}
 	for _, nv := range r.SetRequest {

@@ -2,8 +2,8 @@ package lbcore
 
 import "slices"
 
-// A server outlives its Backend when it gets another ID, or its pool gets another name. This file
-// knows it again by its address, so that it stays the present one and its connections end at the right time.
+// A server gets a new Backend when its ID changes, or when its pool is renamed. This file recognizes such a server by
+// its address, so that it stays the selected backend (Pool.present) and its connections end at the right time.
 
 // server is the ID of a backend, and its address or socket if that is known.
 type server struct{ id, at string }
@@ -15,8 +15,8 @@ func (c *BackendConfig) address() string {
 	return c.Addr.String()
 }
 
-// find returns s as this pool knows it, or else s itself. While a server has two IDs, one that does not drain counts. p.mu
-// is held.
+// find returns the pool's backend that matches s by ID or by address, or s itself if there is no match. A server may be
+// listed under two IDs for a while; the entry that does not drain is then preferred. p.mu is held.
 func (p *Pool) find(s server) server {
 	found, best := s, 0
 	consider := func(c server, serves bool) {
@@ -56,7 +56,8 @@ func (p *Pool) Succeed(old *Pool) {
 	p.proxy.notifyChange()
 }
 
-// linger keeps the backends that have just left, and forgets earlier ones that have no connections. p.mu is held.
+// linger adds the backends that have just left the pool to p.lingering, and removes earlier entries that have no
+// connections any more. p.mu is held.
 func (p *Pool) linger(left map[string]*Backend) {
 	p.lingering = slices.DeleteFunc(p.lingering, func(b *Backend) bool { return b.retired.Load() && b.inFlight() == 0 })
 	for _, b := range left {
@@ -64,7 +65,8 @@ func (p *Pool) linger(left map[string]*Backend) {
 	}
 }
 
-// lingeringSessions counts the open connections of former backends by server; nil if there are none. p.mu is held.
+// lingeringSessions counts the open connections of former backends, by the server's address. It returns nil if there
+// are no former backends. p.mu is held.
 func (p *Pool) lingeringSessions() map[string]int64 {
 	if len(p.lingering) == 0 {
 		return nil
@@ -96,7 +98,9 @@ func (p *Pool) closeLingering() {
 			b.lost.Store(true)
 		}
 		p.proxy.engine.closeBackend(b)
-		return b.retired.Load() // otherwise its own pool may still give it connections
+		// A backend that is not retired stays in the list, since its old pool (see Succeed) may still give it
+		// connections.
+		return b.retired.Load()
 	})
 }
 

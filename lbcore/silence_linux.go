@@ -6,18 +6,20 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
-// This file has what requests do while their backend is silent. health.go has the rule and the times.
+// This file has what requests do while their backend does not answer. health.go explains the policy, and defines the
+// times.
 
-// pinnedTo is sticksTo with a time limit for a backend without checks, since nothing else would end the wait. With a strict
-// hash, the wait ends with an error.
+// pinnedTo is sticksTo with a time limit: a request waits for a backend without health checks only until the connect
+// timeout, since no check would end the wait. With a strict hash the request stays pinned, and its wait ends with an
+// error.
 func (x *exchange) pinnedTo(b *Backend) bool {
 	expired := b.unchecked.Load() && !x.pool.cfg.Hash.Strict && x.w.Now()-x.since >= x.pool.cfg.Timeouts.Connect
 	return !expired && x.sticksTo(b, x.pool.cfg)
 }
 
-// hedge begins a second connection, to another backend, because the first one takes so long. The connection that
-// is established first serves the request (RFC 8305 does the same for the addresses of one host). The second
-// one counts as a retry. If that is silent, too, a further one takes its place.
+// hedge begins a second connection, to another backend, because the first connection takes too long. The connection
+// that is established first serves the request (RFC 8305 does the same for the addresses of one host). The second
+// connection counts as a retry. If it gets no answer either, a further connection takes its place.
 func (x *exchange) hedge() {
 	u, pool := x.up, x.pool.pool.view.Load()
 	next := x.afterDelay(pool, u.b, x.pinnedTo(u.b))
@@ -55,7 +57,7 @@ func (x *exchange) checkSilence() {
 	x.silenceCheckAt = 0
 	peer := loop.PeerOf(u.socket())
 	age := now - u.lastActivity
-	// On a shared connection, the bytes that wait may be those of a later request.
+	// On an HTTP/2 connection, the unacknowledged bytes may belong to a later request.
 	ofLaterStream := u.stream != nil && peer.Unacknowledged+unackedAfter/2 < age
 	switch {
 	case peer.Unacknowledged > 0 && !ofLaterStream:
@@ -84,8 +86,9 @@ func (x *exchange) awaitAck(r unackedRequest) {
 	}
 }
 
-// awaitLostBackend handles an acknowledged request whose backend is down, or has left its pool. The app may still work on
-// it. Only the connection's own keep-alive probes tell a busy host from a dead one.
+// awaitLostBackend handles an acknowledged request whose backend is down, or has left its pool. The app may still be
+// working on the request. Only the connection's own keep-alive probes tell a busy host from a dead one. unanswered is
+// how many of these probes have got no answer.
 func (x *exchange) awaitLostBackend(unanswered int) {
 	if !x.repeatable() {
 		return
@@ -111,7 +114,8 @@ func (w *worker) backendSuspect(b *Backend) {
 	})
 }
 
-// backendGone is called when b is down, or has left its pool. Requests that it cannot have got go elsewhere.
+// backendGone is called when b is down, or has left its pool. Requests that b cannot have received go to other
+// backends.
 func (w *worker) backendGone(b *Backend) {
 	w.closeIdle(b)
 	st := b.status.Load()

@@ -20,8 +20,8 @@ const (
 	StateMaint State = "maint" // see Pool.SetMaintenance
 )
 
-// Snapshot is everything there is to see, at about one moment: counters are
-// read one after the other while loops go on.
+// Snapshot has the state and the counters of a whole Proxy at about one moment. It is not atomic: the counters are read
+// one after the other while the loops go on.
 type Snapshot struct {
 	Frontends []FrontendSnapshot // by name
 	Pools     []PoolSnapshot     // by name
@@ -38,11 +38,13 @@ type FrontendSnapshot struct {
 
 // PoolSnapshot is one pool with all its backends.
 type PoolSnapshot struct {
-	Name     string
-	Policy   string
-	Check    string            // the kind of its check: a check.Kind, "tls" for a handshake, "expect" for TCP with an answer, or "command" for a Checker
+	Name   string
+	Policy string
+	// Check is the kind of the pool's health check: a check.Kind, "tls" for a handshake, "expect" for TCP with an
+	// expected answer, or "command" for a Checker.
+	Check    string
 	Up       int               // backends that are given requests
-	Waiting  int64             // requests that wait for room on one
+	Waiting  int64             // requests that wait in the queue until a backend has room
 	OnBackup bool              // only backups get requests
 	Panic    bool              // all backends get requests, since fewer than PanicThreshold are up
 	Backends []BackendSnapshot // in the order of Pool.Set, and then those in maintenance
@@ -51,7 +53,7 @@ type PoolSnapshot struct {
 
 	CloseOnDown bool
 	Failback    Failback
-	Present     string // ID of the backend that has all connections; "": see Failback
+	Present     string // ID of the selected backend, which gets all connections; "" if there is none: see Failback
 
 	InMaintenance []BackendConfig // the backends in maintenance whose connections CloseOnDown spares
 }
@@ -60,28 +62,29 @@ type PoolSnapshot struct {
 type BackendSnapshot struct {
 	ID     string
 	Addr   netip.AddrPort
-	Socket string // in place of Addr
-	Weight int    // as given
+	Socket string // the path of a Unix socket, in place of Addr
+	Weight int    // as configured
 	Share  int    // the weight that counts now: less during a slow start
 	Backup bool   // gets requests only while no other is up
 	// MaxConn bounds the requests in flight; 0: there is no bound.
 	MaxConn int
 	State   State
-	Since   time.Time // of State
-	// Reason of the last check or failed connection; "" after a good one.
+	Since   time.Time // when the backend entered State
+	// Reason says why the last check or connection failed; it is "" after a good one.
 	Reason string
-	// Failure is the same for programs.
+	// Failure is Reason in a form that programs can evaluate.
 	Failure check.Failure
 	// CheckedAt is when the last check ended; zero before the first.
 	CheckedAt time.Time
 	// Checks counts all checks, BadChecks those that failed.
 	Checks, BadChecks uint64
-	// BadChecksWhenUp leaves out those of a backend that was down already. Falls counts how often it has ceased to be up.
+	// BadChecksWhenUp counts only the checks that failed while the backend was up. Falls counts how often the backend
+	// has ceased to be up.
 	BadChecksWhenUp, Falls uint64
 	// CheckTook is how long the last check took.
 	CheckTook time.Duration
-	// LastError says how the last request that failed here did so; "" if none has failed. That request may have
-	// succeeded on another backend.
+	// LastError describes the most recent failure of a request on this backend; "" if no request has failed. That
+	// request may have succeeded on another backend.
 	LastError string
 	// EjectedUntil is zero unless the backend is ejected as an outlier. Ejections counts its ejections.
 	EjectedUntil time.Time
@@ -89,16 +92,16 @@ type BackendSnapshot struct {
 	LastErrorAt  time.Time
 	Counters     BackendCounters
 
-	Spared    bool // it is down, but keeps its connections: see PeerView.Up
-	InReserve bool // it is a backup that the pool does not need now, so it gets no requests even if it is up
-	Full      bool // its last check found too many connections; with CloseOnDown it stays up
+	Spared    bool // the backend is down here, but keeps its connections since another balancer sees it up: see PeerView.Up
+	InReserve bool // the backend is a backup that the pool does not need now, so it gets no requests even if it is up
+	Full      bool // the server refused the last check for having too many connections; with CloseOnDown it stays up
 
-	Drain bool // it is set to drain; State says so only while it is healthy
+	Drain bool // the backend is set to drain; State shows that only while the backend is healthy
 
-	Suspect bool // it is up, but an answer is overdue
-	Avoided bool // it is suspect, and others get the new requests that do not stick to it
-	// Busy says that it is down or ejected, but answers, and that the requests of this proxy may be the cause. So a proxy
-	// without requests that sees it up has no better path to it.
+	Suspect bool // the backend is up, but an answer from it is overdue
+	Avoided bool // the backend is suspect, so new requests go to other backends unless they stick to this one
+	// Busy says that the backend is down or ejected but still answers, so the load from this proxy may be the cause. If
+	// an idle proxy sees the backend up, that does not show that the idle proxy has a better path to it.
 	Busy bool
 }
 
@@ -106,7 +109,7 @@ type BackendSnapshot struct {
 type FrontendCounters struct {
 	Accepted uint64 // connections
 	Current  int64  // current: connections
-	Tunnels  int64  // current: those of them that were upgraded to another protocol
+	Tunnels  int64  // current: connections that were upgraded to another protocol
 	Requests uint64
 	// Responses by class: [1] is 1xx … [5] is 5xx. Our own errors are included.
 	Responses [6]uint64
@@ -114,13 +117,13 @@ type FrontendCounters struct {
 	BytesIn   uint64 // received from clients
 	BytesOut  uint64 // sent to clients
 	// Latency of each request, from its complete head until the kernel had the last byte of its response. For an
-	// upgrade, it ends when the tunnel begins. Requests that the codec refused, or that were broken off, are
-	// left out. Times are exact to a round of a loop.
+	// upgrade, it ends when the tunnel begins. Requests that the HTTP parser refused, or that were broken off, are left
+	// out. The times are accurate to one iteration of the event loop.
 	Latency Histogram
 	Errors  FrontendErrors
 	TLS     TLSCounters
 	HTTP2   HTTP2Counters
-	HTTP3   HTTP2Counters // a stream is a request; limits on floods are quic-go's
+	HTTP3   HTTP2Counters // each stream is a request; the limits on floods are left to quic-go
 
 	Compression CompressionCounters
 	Outcomes    Outcomes
@@ -129,7 +132,7 @@ type FrontendCounters struct {
 
 // FrontendErrors counts by kind.
 type FrontendErrors struct {
-	BadRequest uint64 // refused by the codec, by a limit on its head, or because of its path
+	BadRequest uint64 // refused by the HTTP parser, by a limit on the request's head, or because of its path
 	LargeBody  uint64 // 413: its body is larger than the frontend or the rule allows
 	NoRule     uint64 // 404: it matched no rule, and the frontend has no pool of its own
 	NoBackend  uint64 // 503
@@ -141,7 +144,7 @@ type FrontendErrors struct {
 	BadProxy   uint64 // no PROXY header, or a bad one, from a proxy that must send one
 	QueueFull  uint64 // 503, since all backends and the queue were full
 	QueueTime  uint64 // 503, since it waited too long for room on a backend
-	BadHello   uint64 // no TLS ClientHello, or a bad one, where it is routed by name
+	BadHello   uint64 // no TLS ClientHello, or a bad one, on a frontend that routes by server name
 
 	SourceDenied uint64 // 403, or a closed connection: the source's network is not allowed
 	SourceRate   uint64 // 429, or a closed connection: too many requests from this source
@@ -149,7 +152,7 @@ type FrontendErrors struct {
 	Full         uint64 // times that MaxConn was reached: clients waited
 }
 
-// PoolCounters only grow. They go on when a backend leaves, although its own counters are gone then.
+// PoolCounters only grow. They keep what a backend has added to them even after that backend has left the pool.
 type PoolCounters struct {
 	Requests  uint64    // given to the pool; each may need several attempts
 	Responses [6]uint64 // of backends, by class, as in FrontendCounters
@@ -167,8 +170,8 @@ type PoolCounters struct {
 	Endings                         Endings
 }
 
-// StickyCounters count requests by their cookie. Kept: it named a backend that gets requests. Lost: it named
-// none, because the backend is gone or not healthy, or because the cookie is forged or was made with another
+// StickyCounters count requests by their cookie. Kept: the cookie named a backend that gets requests. Lost: it named no
+// such backend, because the backend is gone or not healthy, or because the cookie is forged or was made with another
 // secret. New: there was no cookie.
 type StickyCounters struct{ Kept, Lost, New uint64 }
 
@@ -199,12 +202,12 @@ type BackendErrors struct {
 	Timeout  uint64 // no response, or no more of it, in time
 }
 
-// The buckets of a [Histogram]: one below 16 µs, then four in each doubling up to
-// 67 s, and one beyond. So a bucket is at most a quarter wider than what it holds.
+// A [Histogram] has one bucket for times below 16 µs, then four buckets for each doubling (octave) up to 67 s, and one
+// for longer times. Within that range, a bucket's upper bound is at most 25 % above its lower bound.
 const (
 	firstOctave = 4  // 2^4 µs
 	lastOctave  = 26 // 2^26 µs
-	// HistogramBuckets is how many there are.
+	// HistogramBuckets is the number of buckets in a Histogram.
 	HistogramBuckets = 4*(lastOctave-firstOctave) + 2
 )
 
@@ -215,8 +218,8 @@ type Histogram struct {
 	Sum    time.Duration
 }
 
-// HistogramBound returns the upper bound of bucket i, exclusive. The last bucket has none, and the result is
-// negative.
+// HistogramBound returns the upper bound of bucket i, exclusive. The last bucket has no upper bound, so the result for
+// it is negative.
 func HistogramBound(i int) time.Duration {
 	if i >= HistogramBuckets-1 {
 		return -1
@@ -271,7 +274,7 @@ func (h *Histogram) Quantile(q float64) time.Duration {
 			low = HistogramBound(i - 1)
 		}
 		if high < 0 {
-			return low // all that is known is that it was longer
+			return low // the last bucket has no upper bound to interpolate to
 		}
 		return low + time.Duration(rank/float64(c)*float64(high-low))
 	}
@@ -289,7 +292,8 @@ func (h *histogram) observe(d time.Duration) {
 	h.sum.Add(int64(d))
 }
 
-// lazyHistogram is a histogram that takes its memory with the first request. It is most of a backend's memory.
+// lazyHistogram is a histogram that is allocated with the first request, since a histogram makes up most of a backend's
+// memory.
 type lazyHistogram struct{ made atomic.Pointer[histogram] }
 
 func (l *lazyHistogram) observe(d time.Duration) {

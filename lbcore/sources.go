@@ -9,10 +9,10 @@ import (
 
 // SourceLimits bounds what each source of a frontend may do. The zero value bounds nothing.
 //
-// A source is an IPv4 address, or a network of IPv6 addresses. For a request, it is the client's address as a
-// proxy in FrontendConfig.Trusted reports it. Without such a report, it is the address in the PROXY header, if
-// there must be one. Otherwise it is that of the connection. Only the requests on a trusted proxy's connection
-// tell which clients it stands for, so such connections are not counted, and only ConnectFrom refuses them.
+// A source is an IPv4 address, or a network of IPv6 addresses. The source of a request is the client's address as a
+// proxy in FrontendConfig.Trusted reports it. Without such a report, it is the address in the PROXY header, if the
+// frontend requires that header. Otherwise it is the address of the connection. A trusted proxy's connection stands for
+// many clients, which only its requests name. So such a connection is not counted, and only ConnectFrom can refuse it.
 //
 // A refused HTTP request is answered with 403 or 429. A connection that begins with TLS is reset before the
 // handshake, and so is one of ModeTCP.
@@ -29,15 +29,16 @@ type SourceLimits struct {
 	MaxConn int
 	// Prefix6 is how many leading bits of an IPv6 address make a source, 32 to 128; 0 means 64.
 	Prefix6 int
-	// Remembered is how many sources are remembered, for Rate and the rates of rules together: 1024 to 4194304,
-	// at 32 bytes each; 0 means 65536. If there are more, those that have asked least are forgotten.
+	// Remembered is how many sources are remembered, for Rate and the rates of rules together: 1024 to 4194304, at 32
+	// bytes each; 0 means 65536. If there are more sources, those with the fewest requests are forgotten.
 	Remembered int
-	// ConnectFrom are the networks from which connections may come, at most route.MaxNetworks; empty: all. Unlike in
-	// Allow, the address of the connection itself counts, whichever client a proxy names.
+	// ConnectFrom are the networks from which connections may come, at most route.MaxNetworks; empty: all. Unlike
+	// Allow, it is compared with the address of the connection itself, whichever client a proxy names.
 	ConnectFrom []netip.Prefix
 }
 
-// MaxNetworks is how many networks all versions take in SourceLimits.Allow and Deny. This one takes [route.MaxNetworks].
+// MaxNetworks is the number of networks that every version of this package accepts in SourceLimits.Allow and Deny. This
+// version accepts up to [route.MaxNetworks].
 const MaxNetworks = 1000
 
 func (c *FrontendConfig) checkSources(bad func(string, ...any)) {
@@ -80,13 +81,13 @@ type sourceLimiter struct {
 	allow, deny route.Networks
 	connectFrom route.Networks
 	rate        limit.Rate
-	buckets     *limit.Buckets // for this rate and those of the rules; nil: there is no rate
+	buckets     *limit.Buckets // shared by rate and the rates of the rules; nil: there is no rate limit
 	maxConn     int
 	prefix6     int
 }
 
-// newSourceLimiter makes the limiter of a view that has its rules. It returns nil if there are no limits by source. If
-// the previous limiter remembers as many sources, the new one goes on with its counts.
+// newSourceLimiter makes the limiter for v, whose rules must be set already. It returns nil if nothing depends on the
+// source. The new limiter takes over the counts of the previous one, unless SourceLimits.Remembered has changed.
 func (f *frontend) newSourceLimiter(v *frontendView) *sourceLimiter {
 	s := &v.cfg.Sources
 	g := &sourceLimiter{allow: route.NewNetworks(s.Allow), deny: route.NewNetworks(s.Deny), rate: limit.NewRate(s.Rate), maxConn: s.MaxConn, prefix6: s.Prefix6}
@@ -108,7 +109,9 @@ func (f *frontend) newSourceLimiter(v *frontendView) *sourceLimiter {
 		f.buckets, f.tableSize = limit.NewBuckets(s.Remembered), s.Remembered
 	}
 	g.buckets = f.buckets
-	if !rates && !bySource && g.maxConn == 0 && g.allow.Empty() && len(s.Deny)+len(s.ConnectFrom) == 0 {
+	hasLists := !g.allow.Empty() || len(s.Deny)+len(s.ConnectFrom) > 0
+	hasLimits := rates || g.maxConn != 0 || hasLists
+	if !hasLimits && !bySource {
 		return nil
 	}
 	return g
@@ -123,7 +126,7 @@ func (g *sourceLimiter) allows(a netip.Addr) bool {
 type refusal uint8
 
 const (
-	notRefused refusal = iota // it is not refused
+	notRefused refusal = iota
 	sourceDenied
 	sourceRate
 	sourceConns

@@ -30,7 +30,8 @@ type StickyConfig struct {
 	// SameSite is "Lax", "Strict", "None", or "Unset" (the default) for a cookie without this attribute. With "Lax" and
 	// "Strict", a user whom a sign-in service sends back by POST loses the backend.
 	SameSite string
-	// Secure says when the cookie has that attribute: "tls" (the default) on connections with TLS, "always" or "never".
+	// Secure says when the cookie has the Secure attribute: "tls" (the default) on connections with TLS, "always" or
+	// "never".
 	Secure string
 	// Domain is the domain to whose hosts a browser sends the cookie. Empty means the host that set it.
 	Domain string
@@ -84,14 +85,14 @@ func (c *StickyConfig) token(secret []byte, pool, id string) string {
 // stickyTokens are a backend's tokens and Set-Cookie lines.
 type stickyTokens struct {
 	cfg    *StickyConfig
-	cookie string   // the backend's own value; "": none
-	tokens []string // a MAC for each secret, then cookie
-	plain  []byte   // the line without TLS, and privateLine after it
-	secure []byte   // the same with TLS
+	cookie string   // BackendConfig.Cookie, the plain value that is set in place of a MAC; "" if there is none
+	tokens []string // the accepted values: a MAC for each secret, and then cookie if it is set
+	plain  []byte   // the Set-Cookie line for connections without TLS, followed by privateLine
+	secure []byte   // like plain, for connections with TLS
 }
 
-// privateLine goes with the cookie if the response does not say so itself. Otherwise a cache that many clients
-// share would give all of them the cookie of one (RFC 9111, 3.5 and 7.3).
+// privateLine is sent with the cookie, unless the response is marked private already. Otherwise a shared cache would
+// give one client's cookie to all its clients (RFC 9111, 3.5 and 7.3).
 const privateLine = "Cache-Control: private\r\n"
 
 func (c *StickyConfig) tokensOf(pool, id, cookie string) *stickyTokens {
@@ -125,10 +126,10 @@ func (c *StickyConfig) tokensOf(pool, id, cookie string) *stickyTokens {
 	return t
 }
 
-// stickyView is the immutable part of a pool's view.
+// stickyView is the part of a poolView that maps cookies to backends. It is immutable.
 type stickyView struct {
 	name    []byte
-	byToken map[string]*Backend // backends that get requests; nil for the pool's others: see addAbsent
+	byToken map[string]*Backend // the value is nil if the backend gets no requests or has left: see addAbsent
 }
 
 // newSticky is called with the pool's mu held.
@@ -173,8 +174,9 @@ func (p *Pool) rememberFormer(b *Backend) {
 	p.former = append(p.former[max(0, len(p.former)+1-maxFormer):], formerBackend{id: b.id, cookie: b.cookie})
 }
 
-// addAbsent adds the tokens of p's backends that get no requests or have left, so that a split can tell the pool of
-// their clients. It is called with p.mu held, before v is shared. v may be nil.
+// addAbsent adds the tokens of p's backends that get no requests or have left. A rule that splits traffic between pools
+// can then still tell which pool their clients belong to. It is called with p.mu held, before v is shared. v may be
+// nil.
 func (v *stickyView) addAbsent(p *Pool) {
 	if v == nil {
 		return

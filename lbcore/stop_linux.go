@@ -16,7 +16,8 @@ func (w *worker) stop() {
 	w.Stop()
 }
 
-// closeUnregistered closes the other connections, once the loop has ended.
+// closeUnregistered closes the client connections that were not registered with epoll. It runs after the loop has
+// ended.
 func (w *worker) closeUnregistered() {
 	w.Wheel.Each(func(owner loop.Expirer) {
 		if c, ok := owner.(*client); ok && c.unregistered() {
@@ -26,8 +27,8 @@ func (w *worker) closeUnregistered() {
 	})
 }
 
-// resetIfCutShort makes a socket close with a reset if its peer is still owed data. After an orderly end, a peer that
-// knows no length would take a part for the whole.
+// resetIfCutShort makes a socket close with a reset if its peer is still owed data. After an orderly close, a peer that
+// does not know the length of the data would mistake the part that it has received for all of it.
 func (c *client) resetIfCutShort() {
 	switch c.phase {
 	case phaseBusy:

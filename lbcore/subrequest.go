@@ -32,8 +32,8 @@ type subrequestConn struct {
 	net.Conn
 	backend *Backend
 	buf     []byte      // room for a whole head
-	gotByte bool        // of the present response
-	expiry  *time.Timer // while it is idle
+	gotByte bool        // a byte of the current response has been read
+	expiry  *time.Timer // closes the connection when it has been idle for too long
 }
 
 type subresponse struct {
@@ -88,7 +88,7 @@ func (s *subrequester) do(ctx context.Context, v *poolView, b *Backend, request 
 			return nil, serverTimeout, err
 		case c.gotByte:
 			return nil, malformed, err
-		case !reused: // otherwise the backend may have closed it while it was idle
+		case !reused: // the backend may have closed a reused connection while it was idle, so that case is retried
 			return nil, connClosed, err
 		}
 	}
@@ -120,7 +120,7 @@ func (s *subrequester) take(b *Backend) *subrequestConn {
 	return nil
 }
 
-// keep makes c idle. It reports whether there was room.
+// keep adds c to the idle connections. It returns false if there is no room for c.
 func (s *subrequester) keep(c *subrequestConn, cfg *PoolConfig) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -215,14 +215,16 @@ func readFinalHead(r io.Reader, buf []byte, head *http1.Response) (rest []byte, 
 	return nil, errors.New("too many interim responses")
 }
 
-// A subrequest is a GET of the proxy's own to a pool. It does outside the loops what an exchange does on one: it follows
-// the pool's policy, queue, timeouts and retries, and feeds its counters and its passive health.
+// A subrequest is a GET that the proxy itself sends to a pool. It runs outside the loops, but behaves like an exchange
+// on a loop: it follows the pool's policy, queue, timeouts and retries, and its results go into the pool's counters and
+// passive health checks.
 type subrequest struct {
 	pool    *Pool
 	send    func(context.Context, *poolView, *Backend, []byte) (*subresponse, failureKind, error) // see subrequester.do
 	message []byte
-	// hedgeAfter is how long an attempt may take before a second one begins beside it. A backend that hangs would
-	// otherwise use up all the time. It is also the time that a request keeps for another backend while it waits for a restart.
+	// hedgeAfter is how long an attempt may take before a second attempt begins beside it. A backend that hangs would
+	// otherwise use up all the time. A request that waits for a restart also stops waiting this long before its
+	// deadline, so that another backend can still answer.
 	hedgeAfter time.Duration
 
 	retryState
@@ -247,7 +249,7 @@ var errOvertaken = errors.New("another backend responded first")
 func (s *subrequest) run(ctx context.Context) *subresponse {
 	s.pool.countSubrequest()
 	s.slot = len(s.pool.slots) - 1
-	s.ended = make(chan *subattempt, 2) // no more run at a time
+	s.ended = make(chan *subattempt, 2) // at most two attempts run at a time
 	first := pickResult{full: true}
 	if s.pool.waiting.Load() == 0 { // requests that wait already come first
 		first = s.pool.pickOutside(s.pickRequest)
@@ -271,7 +273,7 @@ func (s *subrequest) run(ctx context.Context) *subresponse {
 				continue
 			}
 			f := failure{kind: a.kind, err: a.err}
-			if !f.unaccepted() { // no client sees a bad response, so it counts as none
+			if !f.unaccepted() { // no client has seen the bad response, so treat it as no response at all
 				f.kind, f.sent = connClosed, true
 			}
 			s.failed(ctx, a.backend, f)
@@ -290,7 +292,7 @@ func (s *subrequest) failed(ctx context.Context, b *Backend, f failure) {
 	f.hedged = s.running > 0
 	s.pool.mu.Lock()
 	f.hurried = time.Until(deadline) <= s.hedgeAfter+s.pool.cfg.pauseAfter(s.pausedFor, false)
-	f.pinned = f.kind != connectTimeout && s.sticksTo(b, s.pool.cfg) // it has no time for a second timeout
+	f.pinned = f.kind != connectTimeout && s.sticksTo(b, s.pool.cfg) // a subrequest has no time for a second timeout
 	next := s.afterFailure(s.pool.view.Load(), b, f)
 	s.pool.mu.Unlock()
 	if next.pause > 0 {
@@ -360,13 +362,14 @@ func (s *subrequest) attempt(ctx context.Context, b *Backend) (*subresponse, fai
 		b.observeResponse(class, &v.cfg.Outlier)
 	case cause == errOvertaken:
 		b.recordFailure(b.outsideCounts(), &v.cfg.Outlier, kind, cause, time.Since(began))
-	case cause != context.Canceled: // otherwise an earlier attempt has won, which says nothing about this backend
+	case cause != context.Canceled:
+		// A canceled attempt is left out: an earlier attempt has won, which says nothing about this backend.
 		b.recordFailure(b.outsideCounts(), &v.cfg.Outlier, kind, err, time.Since(began))
 	}
 	return resp, kind, err
 }
 
-// outsideSlot and outsideCounts are for requests outside the loops.
+// outsideSlot and outsideCounts return the last slot, which counts the requests that are made outside the loops.
 func (p *Pool) outsideSlot() *poolSlot           { return &p.slots[len(p.slots)-1] }
 func (b *Backend) outsideCounts() *backendCounts { return &b.slots[len(b.slots)-1].count }
 
@@ -377,7 +380,8 @@ func (p *Pool) countSubrequest() {
 	p.outsideSlot().retryWindow.request(p.proxy.engine.now())
 }
 
-// pickInTurn is pickOutside after a wait in the pool's queue. The result is full if the wait was in vain.
+// pickInTurn waits in the pool's queue, and then picks a backend as pickOutside does. The result has full set if the
+// queue had no room or the wait timed out.
 func (p *Pool) pickInTurn(ctx context.Context, want pickRequest) pickResult {
 	cfg, n := p.view.Load().cfg, p.outsideSlot()
 	if !p.startWaiting(*cfg.Queue) {

@@ -24,7 +24,7 @@ const sweepBatch = 512
 
 // sweep is a measurement of all client connections.
 type sweep struct {
-	clients []*client // only their loops may use them
+	clients []*client // each client may be used only on its own loop
 	conns   []budget.Conn
 	kernel  int64 // the buffers of their sockets and pipes, in bytes
 }
@@ -61,7 +61,7 @@ func (e *engine) sweep() sweep {
 	return s
 }
 
-// endSweeps lets the loops forget the connections of the last sweep.
+// endSweeps makes the loops drop the histories that they keep from one sweep to the next.
 func (e *engine) endSweeps() {
 	for _, w := range e.workers {
 		w.Post(func() { w.histories = nil })
@@ -98,7 +98,7 @@ func (s *sweep) add(c *client) budget.History {
 // meter adds up what one connection holds.
 type meter struct {
 	heap, kernel int64
-	backlog      int64 // the part of both that waits to be passed on
+	backlog      int64 // the part of heap and kernel that is data waiting to be passed on
 }
 
 func (m *meter) socket(fd int32) {
@@ -182,7 +182,7 @@ func (s *sweep) shed(indices []int) (n uint64) {
 func (c *client) shed() {
 	c.w.Reset(int(c.fd))
 	if s := c.via.tls; s != nil && s.handshake != nil {
-		s.handshake.abort() // its goroutine still uses the descriptor
+		s.handshake.abort() // the handshake's goroutine still uses the descriptor, so it cannot be closed yet
 		return
 	}
 	c.x.markShed()
@@ -198,7 +198,8 @@ func (c *client) shed() {
 	c.close()
 }
 
-// markShed prepares an exchange, which may be nil, for being shed.
+// markShed records for the access log that the exchange ends for lack of memory, and makes its backend connection close
+// with a reset. x may be nil.
 func (x *exchange) markShed() {
 	if x == nil {
 		return

@@ -24,8 +24,8 @@ const MaxCertificates = 1000
 // ClientCerts says whether clients must show a certificate.
 type ClientCerts string
 
-// Whether clients are asked for a certificate, and may be without one. A bad one
-// is never accepted.
+// These values say whether clients are asked for a certificate, and whether they may connect without one. A bad
+// certificate is never accepted.
 const (
 	ClientCertsNone     ClientCerts = "none" // not asked for (the default)
 	ClientCertsOptional ClientCerts = "optional"
@@ -46,24 +46,24 @@ type TLSConfig struct {
 	// CipherSuites are the allowed ones of TLS 1.2, by ID, out of tls.CipherSuites. nil means the defaults of
 	// crypto/tls, which all have forward secrecy. The suites of TLS 1.3 cannot be chosen.
 	CipherSuites []uint16
-	// ClientCerts, and the authorities that sign them. ClientCAsID identifies these authorities: sessions that
-	// began under other ones are not resumed.
+	// ClientCerts says whether clients must show a certificate, and ClientCAs are the authorities that sign these
+	// certificates. ClientCAsID identifies the authorities: a session that began under another ID is not resumed.
 	ClientCerts ClientCerts
 	ClientCAs   *x509.CertPool
 	ClientCAsID string
 	// CheckClient, if it is set, may refuse a verified chain of a client, such as a revoked one. It must not block, and
 	// ClientCAsID must change whenever its verdicts do.
 	CheckClient func(chain []*x509.Certificate) error `json:"-"`
-	// ClientCertHosts, written as route.Rule.Hosts, restricts ClientCerts to these hosts; empty: it holds for all. Only
-	// clients that send one of them as their server name are asked. A request for one of them on any other connection
-	// gets a 421. It is for ModeHTTP.
+	// ClientCertHosts restricts ClientCerts to these hosts, which are written as in route.Rule.Hosts; empty:
+	// ClientCerts holds for all hosts. Only clients that send one of these hosts as their server name are asked for a
+	// certificate. A request for such a host on any other connection gets a 421. The field is for ModeHTTP.
 	ClientCertHosts []string
 	// ALPN are the protocols that a frontend of ModeTCP offers, the preferred first. A client that offers only others is
 	// refused. Empty: no protocol is agreed.
 	ALPN []string
-	// TicketSecrets are the secrets from which the keys of session tickets for TLS 1.3 are made. The first
-	// one seals tickets, and all open them. Tickets of TLS 1.2 have random keys, which only this Proxy knows.
-	// nil: sessions are not resumed.
+	// TicketSecrets are the secrets from which the keys of session tickets for TLS 1.3 are made. The first secret
+	// encrypts new tickets, and all secrets can decrypt tickets. Tickets of TLS 1.2 have random keys, which only this
+	// Proxy knows. nil: sessions are not resumed.
 	TicketSecrets [][]byte
 }
 
@@ -115,23 +115,23 @@ func safeSuite(id uint16) bool {
 	return false
 }
 
-// tlsServer has what the handshakes of one frontend need. A connection keeps the one that it began with. A new
-// one is for later handshakes.
+// tlsServer has what the handshakes of one frontend need. A connection keeps the tlsServer that it began with, so a new
+// tlsServer after a reload applies only to later handshakes.
 type tlsServer struct {
 	cfg         *tls.Config
-	requiredCAs *x509.CertPool // who must have signed the client's certificate; nil: it needs none
-	clientCAs   *x509.CertPool // likewise, if it shows one; nil: no client is asked
+	requiredCAs *x509.CertPool // the authorities for client certificates if a certificate is required; else nil
+	clientCAs   *x509.CertPool // the authorities for client certificates, required or optional; nil: no client is asked
 	clientCAsID string
 	checkClient func([]*x509.Certificate) error // may be nil
 
 	hosts  *route.Hosts // TLSConfig.ClientCertHosts; nil: all
-	asking *tlsServer   // for the clients of these hosts
+	asking *tlsServer   // the server for the clients of those hosts, which asks for a certificate
 
 	secrets    [][]byte
 	scope      string
 	randomKeys *tls.Config  // holds the keys for tickets of TLS 1.2, and nothing else
 	mu         sync.Mutex   // held while the keys change
-	period     atomic.Int64 // the period of the ticket keys in cfg; 0: there are none yet
+	period     atomic.Int64 // the ticketPeriod of the ticket keys in cfg; 0: there are no keys yet
 }
 
 func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer {
@@ -188,7 +188,9 @@ func (s *tlsServer) checkChains(chains [][]*x509.Certificate) error {
 	return nil
 }
 
-// inherit takes over what clients have shown to the server before a reload, if that is still enough.
+// inherit keeps session tickets and verified client certificates valid across a reload, as far as the settings for them
+// are unchanged. It reuses old's pointers to the authorities, since open connections are checked again when these
+// pointers change.
 func (s *tlsServer) inherit(old *tlsServer) {
 	s.inheritTickets(old)
 	if s == nil || old == nil || s.clientCAsID != old.clientCAsID {
@@ -217,9 +219,11 @@ func (s *tlsServer) config(now time.Time) *tls.Config {
 
 // certificates are a frontend's certificates by name, in lower case. The name of a wildcard begins with "*.".
 type certificates struct {
-	all      []tls.Certificate
-	byName   map[string][]*tls.Certificate
-	fallback []*tls.Certificate // for all other names: the first, and others for one of its names; nil: refused
+	all    []tls.Certificate
+	byName map[string][]*tls.Certificate
+	// fallback is for all other names. It has the first certificate, and the other certificates for that one's first
+	// name. If it is nil, other names are refused.
+	fallback []*tls.Certificate
 }
 
 func namedCertificates(all []tls.Certificate) *certificates {
@@ -294,8 +298,9 @@ func (c *certificates) lookup(name string) []*tls.Certificate {
 type BackendTLS struct {
 	// RootCAs sign the certificates of backends; nil means those of the system.
 	RootCAs *x509.CertPool
-	// ServerName is sent to the backend, and must be in its certificate. If it is empty, the certificate must
-	// have the backend's address or its Host, which is sent unless Unverified or AnyName is set.
+	// ServerName is sent to the backend, and must be in its certificate. If ServerName is empty, the certificate must
+	// name the backend's address or its BackendConfig.Host. That Host is then sent as the server name, unless
+	// Unverified or AnyName is set.
 	ServerName string
 	// Certificates are shown to backends that ask for one.
 	Certificates []tls.Certificate
@@ -378,7 +383,7 @@ var errAborted = errors.New("given up")
 // TLSCounters only grow.
 type TLSCounters struct {
 	Handshakes uint64 // completed
-	Resumed    uint64 // of these, resumed by a ticket
+	Resumed    uint64 // the part of Handshakes that resumed a session by a ticket
 	Failed     TLSFailures
 }
 
@@ -389,7 +394,7 @@ type TLSFailures struct {
 	NotTLS      uint64 // the client speaks something else
 	NoCommon    uint64 // no version, cipher, key exchange or protocol that both have
 	UnknownName uint64 // no certificate is for the name that the client asks for (StrictSNI)
-	Certificate uint64 // the client has none, or a bad one
+	Certificate uint64 // the client has no certificate, or a bad one
 	Refused     uint64 // the client refused our certificate, or gave another reason
 	Other       uint64
 }
@@ -399,7 +404,7 @@ func (f TLSFailures) Total() uint64 {
 	return f.Timeout + f.Gone + f.NotTLS + f.NoCommon + f.UnknownName + f.Certificate + f.Refused + f.Other
 }
 
-// tlsFailure is a field of TLSFailures.
+// tlsFailure is the reason why a handshake has failed. Each value stands for one field of TLSFailures.
 type tlsFailure int
 
 const (
@@ -435,8 +440,8 @@ func (c *TLSCounters) add(n *tlsCounts) {
 	c.Failed.Other += n.failed[tlsOther].Load()
 }
 
-// noCommonTexts are the errors of crypto/tls for the case that client and server have nothing in common. It has
-// no types for them. A test makes it return each of them.
+// noCommonTexts are parts of the error messages that crypto/tls returns if client and server have nothing in common.
+// crypto/tls has no error types for these cases. A test provokes each of the messages.
 var noCommonTexts = []string{
 	"unsupported versions", "no cipher suite supported", "no key exchanges supported",
 	"unsupported application protocols", "no supported signature", "none of the supported signature",

@@ -14,8 +14,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
-// explainTLS says why a handshake with a backend has failed, and what helps, in a clause about that backend. The result
-// wraps err. It is err itself if nothing better is known, and so nil for nil.
+// explainTLS wraps err in a message that says why a handshake with a backend has failed, and what helps. The message is
+// a clause about that backend. If no better explanation is known, or err is nil, explainTLS returns err itself.
 func explainTLS(err error) error {
 	if text := tlsCause(err); text != "" {
 		return explained{err, text}
@@ -34,7 +34,7 @@ func explainCheck(err error) error {
 	return err
 }
 
-// The alerts by which a server says that it shares nothing with its client (RFC 8446, 6.2).
+// A server sends these alerts if it has no version or cipher in common with its client (RFC 8446, 6.2).
 const (
 	alertHandshakeFailure     tls.AlertError = 40
 	alertProtocolVersion      tls.AlertError = 70
@@ -46,7 +46,8 @@ func tlsCause(err error) string {
 	if err == nil {
 		return ""
 	}
-	if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil { // only the first record has Conn
+	// crypto/tls sets Conn only if the very first record is bad.
+	if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil {
 		speaks := "does not speak TLS"
 		if string(e.RecordHeader[:]) == "HTTP/" {
 			speaks = "speaks plain HTTP, not TLS"
@@ -75,11 +76,12 @@ func tlsCause(err error) string {
 	return ""
 }
 
-// oldVersionText is in the error of crypto/tls for a server that answers with too old a version. That has no type.
+// oldVersionText is part of the error message of crypto/tls for a server that answers with too old a version. That
+// error has no type to test for.
 const oldVersionText = "server selected unsupported protocol version"
 
-// isAlert reports whether an alert has caused err. crypto/tls does not export the type of those that it receives, but
-// gives them the same text.
+// isAlert reports whether the given alert has caused err. It compares texts: crypto/tls does not export the type of the
+// alerts that it receives, but gives them the same text as a tls.AlertError.
 func isAlert(err error, alert tls.AlertError) bool {
 	return strings.HasSuffix(err.Error(), alert.Error())
 }

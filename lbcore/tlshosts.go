@@ -18,10 +18,10 @@ func (c *TLSConfig) checkHosts(bad func(string, ...any)) {
 	}
 }
 
-// newTLSServerByHost returns a server that asks for no certificate, with one inside it that does. Each has its own keys for
-// tickets, so a session of one cannot be resumed at the other.
+// newTLSServerByHost returns a server that asks for no client certificate. Its field asking is a second server, which
+// does ask. The two have different ticket keys, so a session that began at one cannot be resumed at the other.
 func newTLSServerByHost(frontend string, c TLSConfig, protocols []string) *tlsServer {
-	hosts, _ := route.NewHosts(c.ClientCertHosts) // they were checked
+	hosts, _ := route.NewHosts(c.ClientCertHosts) // checkHosts has ruled out an error
 	c.ClientCertHosts = nil
 	asking := newTLSServer(frontend, &c, protocols)
 	c.ClientCerts, c.ClientCAs, c.ClientCAsID = "", nil, ""
@@ -44,7 +44,8 @@ func (s *tlsServer) configFor(hello *tls.ClientHelloInfo) *tls.Config {
 	return s.config(time.Now())
 }
 
-// chooseByHello makes the configuration of each handshake depend on its ClientHello, if it must. proofs may be nil.
+// chooseByHello makes the configuration of each handshake depend on its ClientHello. That is needed only for ACME
+// proofs and for TLSConfig.ClientCertHosts. proofs may be nil.
 func (s *tlsServer) chooseByHello(proofs *Proofs) {
 	if proofs == nil && s.hosts == nil {
 		return

@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// A frontend logs so many failed handshakes of each reason in a period, so that scanners do not hide other failures.
+	// A frontend logs at most handshakeLogLines failed handshakes per handshakeLogPeriod. Each reason has a quota of
+	// its own, so that the failures of scanners do not hide other failures.
 	handshakeLogLines  = 10
 	handshakeLogPeriod = time.Minute
 	// maxHandshakeError bounds the bytes of an error, which may quote what the client has sent.
@@ -30,7 +31,8 @@ type handshakeLog struct {
 	}
 }
 
-// admit reports whether a failure is logged, and how many were not since the last one that was.
+// admit reports whether to log a failure. If so, unlogged is how many failures with this reason were skipped since the
+// last logged one.
 func (l *handshakeLog) admit(reason tlsFailure, now time.Time) (unlogged int, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -63,7 +65,8 @@ func (f *frontend) handshakeFailed(log *slog.Logger, n *tlsCounts, client netip.
 	log.Info("a TLS handshake has failed", withUnlogged(attrs, unlogged)...)
 }
 
-// handshakeErrorText names the authority if the fault is in its certificate, which package x509 does not say.
+// handshakeErrorText returns the text of err for the log. If the invalid certificate is that of an authority and not
+// the client's own, the text names the authority, which package x509 does not do.
 func handshakeErrorText(err error) string {
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(e.UnverifiedCertificates) > 0 {
 		if invalid, ok := errors.AsType[x509.CertificateInvalidError](e.Err); ok && invalid.Cert != nil && !invalid.Cert.Equal(e.UnverifiedCertificates[0]) {
@@ -73,7 +76,7 @@ func handshakeErrorText(err error) string {
 	return err.Error()
 }
 
-// fatalAlert is a record with a fatal alert in the clear, but for its last byte, which gives the reason.
+// fatalAlert is an unencrypted TLS record with a fatal alert, without its last byte, which gives the reason.
 const fatalAlert = "\x15\x03\x03\x00\x02\x02"
 
 // handshakeTail is the last bytes that a handshake has received.
@@ -85,8 +88,9 @@ func (t *handshakeTail) add(p []byte) {
 	copy(t[kept:], p)
 }
 
-// explain returns the peer's alert if that has caused err, and else err. In TLS 1.3, OpenSSL refuses a certificate before it
-// begins to encrypt, and crypto/tls reports only that it cannot decrypt the record.
+// explain returns the peer's alert if that alert has caused err, and otherwise err. In TLS 1.3, OpenSSL refuses a
+// certificate with an unencrypted alert. crypto/tls expects encryption by then, and reports only that it cannot decrypt
+// the record.
 func (t *handshakeTail) explain(err error) error {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "local error" && string(t[:len(fatalAlert)]) == fatalAlert {
 		return &net.OpError{Op: "remote error", Err: tls.AlertError(t[len(fatalAlert)])}

@@ -18,7 +18,7 @@ func (t *tlsClient) usesHost(b *Backend) bool {
 func (t *tlsClient) forHost(b *Backend, withoutSNI bool) *tls.Config {
 	cfg, address := t.cfg.Clone(), b.addr.Addr().String()
 	if cfg.ServerName = b.host; withoutSNI {
-		cfg.ServerName = address // an address is not sent
+		cfg.ServerName = address // crypto/tls sends no SNI for an IP address
 	}
 	cfg.ClientSessionCache = sessionsAt{cfg.ClientSessionCache, address}
 	cfg.InsecureSkipVerify = true
@@ -32,7 +32,8 @@ func (t *tlsClient) forHost(b *Backend, withoutSNI bool) *tls.Config {
 	return cfg
 }
 
-// verifyBackend verifies a server's chain, and its name unless that is empty. crypto/tls has refused an empty chain.
+// verifyBackend verifies a server's chain, and also its name unless name is empty. The chain is never empty, since
+// crypto/tls refuses that earlier.
 func verifyBackend(chain []*x509.Certificate, roots *x509.CertPool, name string) error {
 	opts := x509.VerifyOptions{DNSName: name, Roots: roots, Intermediates: x509.NewCertPool()}
 	for _, c := range chain[1:] {
@@ -44,8 +45,9 @@ func verifyBackend(chain []*x509.Certificate, roots *x509.CertPool, name string)
 	return nil
 }
 
-// check asks b over TLS, or without it if t is nil. A server that knows only its address may refuse a client that sends
-// a host name. So a check that gets no good certificate tries the other way, and all connections use the way that works.
+// check runs a health check of b over TLS, or without TLS if t is nil. A server that knows only its own address may
+// refuse a client that sends a host name (SNI). So a check that gets no good certificate is repeated with the opposite
+// choice about SNI, and all later connections to b use the choice that has worked.
 func (t *tlsClient) check(ctx context.Context, asker *check.Asker, b *Backend) error {
 	if !t.usesHost(b) {
 		return asker.Ask(ctx, b.addr, t.base())

@@ -14,9 +14,9 @@ import (
 // session. Therefore these keys are random, and exist only in this process. crypto/tls makes a new one each day, and
 // forgets it after a week. After a failover, these clients need a full handshake.
 //
-// A ticket of TLS 1.3 opens no recording, since each resumption agrees on new keys (psk_dhe_ke). Its keys are derived
-// from TLSConfig.TicketSecrets, the frontend and the time (HKDF, RFC 5869). So all balancers have the same keys without
-// speaking to each other, and a restart loses none.
+// A ticket of TLS 1.3 does not help to decrypt a recorded session, since each resumption agrees on new keys
+// (psk_dhe_ke). The keys for these tickets are derived from TLSConfig.TicketSecrets, the frontend and the time (HKDF,
+// RFC 5869). So all balancers have the same keys without speaking to each other, and the keys survive a restart.
 
 // ticketSealer returns the configuration whose keys seal and open the tickets of a connection.
 func (s *tlsServer) ticketSealer(state tls.ConnectionState) *tls.Config {
@@ -36,7 +36,8 @@ func (s *tlsServer) openTicket(ticket []byte, state tls.ConnectionState) (*tls.S
 	return s.ticketSealer(state).DecryptTicket(ticket, state)
 }
 
-// inheritTickets keeps the tickets of TLS 1.2 valid through a reload that leaves their scope as it was. Both servers may be nil.
+// inheritTickets keeps the tickets of TLS 1.2 valid through a reload that does not change their ticketScope. Both
+// servers may be nil.
 func (s *tlsServer) inheritTickets(old *tlsServer) {
 	if s == nil || old == nil {
 		return
@@ -53,13 +54,13 @@ const ticketTime = 12 * time.Hour
 
 func ticketPeriod(now time.Time) int64 { return now.Unix() / int64(ticketTime/time.Second) }
 
-// ticketScope ties a ticket to the frontend, and to what that asks of its clients. A session that began
-// elsewhere, or under other rules, needs a full handshake.
+// ticketScope ties a ticket to the frontend, and to the frontend's settings for client certificates. A session that
+// began at another frontend, or under other settings, needs a full handshake.
 func ticketScope(frontend string, c *TLSConfig) string {
 	return frontend + "\x00" + string(c.ClientCerts) + "\x00" + c.ClientCAsID
 }
 
-// ticketKeys returns the keys of a period, the sealing one first.
+// ticketKeys returns the keys that are valid during a period. The first key encrypts new tickets.
 func ticketKeys(secrets [][]byte, scope string, period int64) (keys [][32]byte) {
 	for _, p := range []int64{period, period - 1, period + 1} {
 		for _, secret := range secrets {

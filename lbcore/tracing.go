@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// Tracing records requests of a frontend as spans of traces (W3C Trace Context). If the sender of a request
-// names a trace, the request belongs to that one. Backends are told of the span.
+// Tracing records requests of a frontend as spans of traces (W3C Trace Context). If the sender of a request names a
+// trace, the span becomes part of that trace. The request to the backend names the span.
 type Tracing struct {
-	// Sample is the number of requests of which one is recorded. If a proxy in FrontendConfig.Trusted has a
-	// request recorded, it is always recorded here, too. At least 1.
+	// Sample makes the frontend record one in every Sample requests; it must be at least 1. A request that a proxy in
+	// FrontendConfig.Trusted has marked as sampled is always recorded.
 	Sample int
 	Spans  *Spans
 }
@@ -42,23 +42,23 @@ func (s *Spans) Put(span Span) {
 // Span describes one request.
 type Span struct {
 	Trace      [16]byte
-	ID, Parent [8]byte // no Parent: the trace begins here
+	ID, Parent [8]byte // Parent is zero if the trace begins here
 
-	Start     time.Time     // when its first byte came
+	Start     time.Time     // when the request's first byte came
 	Asked     time.Duration // from Start until the first attempt on a backend; -1: there was none
 	Connected time.Duration // from Start until there was a connection to the backend that answered
-	Answered  time.Duration // from Start until the head of its response had come
+	Answered  time.Duration // from Start until the head of that backend's response had come
 	Total     time.Duration // from Start until the kernel had the last byte of the response
 
 	Frontend, Rule, Pool string
-	Backend              string   // the last one that was tried
-	Tried                []string // backends before it, which failed
+	Backend              string   // the last backend that was tried
+	Tried                []string // the backends that were tried earlier, and failed
 	Client               netip.AddrPort
 	TLS, HTTP2           bool
 	HTTP3                bool   // HTTP2 is set as well, since HTTP/3 becomes HTTP/2 inside
-	Method, Host, Path   string // without the query, which may hold secrets
+	Method, Host, Path   string // Path omits the query, which may hold secrets
 	Status               int    // 0: no response was sent
-	Reason               string // why the proxy ended it, a stable word
+	Reason               string // why the proxy ended the request, as a keyword that never changes
 }
 
 func (t *Tracing) check(bad func(string, ...any)) {

@@ -12,7 +12,7 @@ import (
 
 // traceState is what an exchange knows about its trace.
 type traceState struct {
-	trace.Context         // our own if the request is recorded; else the sender's, or nothing
+	trace.Context         // the proxy's own span if the request is recorded; else the sender's context, or zero
 	parent        [8]byte // the sender's span
 }
 

@@ -5,9 +5,10 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
-// In HTTP/2, trailers may follow a body with a length. Between two streams such a message therefore ends when its
-// sender ends it, and not with the last byte of its body. Its trailers never become bytes for the receiver, since a
-// reader of HTTP/1.1 would take them for the next message.
+// In HTTP/2, trailers may follow a body that has a Content-Length. So if client and backend both speak HTTP/2, such a
+// message ends when its sender ends the stream, and not with the last byte of its body. Its trailers are handed to the
+// receiver's stream directly. They are never written as HTTP/1.1 bytes, since a parser of HTTP/1.1 would take them for
+// the next message.
 
 // betweenStreams reports whether both the client and the backend speak HTTP/2.
 func (x *exchange) betweenStreams() bool { return x.c.via.stream != nil && x.up.stream != nil }
@@ -28,8 +29,8 @@ func (x *exchange) expectResponseTrailers(body http1.Body) {
 	}
 }
 
-// mayEndWithoutTrailers reports whether the response is whole, although its backend has not ended the stream. A gRPC call
-// is not, since its trailers have the result.
+// mayEndWithoutTrailers reports whether the response is complete, although its backend has not ended the stream. A gRPC
+// response is never complete without its trailers, since they carry the result of the call.
 func (x *exchange) mayEndWithoutTrailers() bool {
 	return x.responseStarted && !x.grpc && x.toClient.body.LacksOnlyTrailers()
 }
@@ -37,11 +38,12 @@ func (x *exchange) mayEndWithoutTrailers() bool {
 // endWithoutTrailers ends the response with an empty trailer section.
 func (x *exchange) endWithoutTrailers() { x.forwardResponse([]byte("\r\n")) }
 
-// passEnd tells the receiver's stream what is known of the end of a message with a length. Call it before the bytes that
-// frame has returned are written. It reports whether it has passed the end on.
+// passEnd is for a message that has a Content-Length and may have trailers. It gives the trailers to the receiver's
+// stream if the message is complete, and otherwise keeps that stream open for them. Call it before writing the bytes
+// that relay.frame has returned. It reports whether it has passed the end of the message on.
 func (r *relay) passEnd(to *h2.Stream) bool {
 	switch {
-	case !r.body.ExpectsTrailers() || r.framing != http1.Length: // a compressed body has them after its last chunk
+	case !r.body.ExpectsTrailers() || r.framing != http1.Length: // a compressed body is chunked, and includes its trailers
 		return false
 	case r.done:
 		to.EndWith(r.body.Trailers())

@@ -18,27 +18,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// transport is what carries a client's bytes. The plain connections of a listener
-// share one; others have their own.
+// transport describes how a client's bytes are carried. The plain connections of a listener share one transport; every
+// other connection has its own.
 type transport struct {
-	port       []byte         // on which the client was accepted, as text
+	port       []byte         // the port on which the client was accepted, as text
 	proto      []byte         // http or https, for backends
 	tls        *tlsConn       // nil: no TLS
-	src, dst   netip.AddrPort // from a PROXY header; else invalid
-	proxy      netip.Addr     // which has sent that header
-	verifiedBy *x509.CertPool // who signed the certificate that the client had to show; nil: it was not asked for one
-	server     *tlsServer     // that made the handshake; nil: none did, or this is a stream
+	src, dst   netip.AddrPort // the addresses from a PROXY header or an HTTP/3 connection; else invalid
+	proxy      netip.Addr     // the proxy that has sent the PROXY header
+	verifiedBy *x509.CertPool // the authorities that verified the client's certificate; nil: no certificate was required
+	server     *tlsServer     // the server that made the handshake; nil: there was no handshake, or this is a stream
 	peer       *tlsPeer       // nil until client.tlsPeer is called
 
-	h3     *h3.Client // the HTTP/3 connection that it stands for; nil: an ordinary connection
+	h3     *h3.Client // the HTTP/3 connection that this transport stands for; nil: an ordinary connection
 	h2     *h2session // HTTP/2 on this connection; nil: another protocol
 	stream *h2stream  // nil: this is a connection, not a stream
 
 	privateConns []*upstream // idle connections that serve this client only: see upstream.makePrivate
 }
 
-// read fills buf with the bytes that have come. ok is false if there are none. At the end of the stream, or
-// after an error, the connection is marked accordingly.
+// read fills buf with the bytes that have come. ok is false if there are none. It sets c.eof at the end of the stream,
+// and c.broken after an error.
 func (c *client) read(buf []byte) (n int, ok bool) {
 	switch {
 	case c.via.stream != nil:
@@ -64,7 +64,7 @@ func (c *client) receive(buf []byte) (n int, ok bool) {
 		return 0, false
 	}
 	if n < len(buf) {
-		c.readable = c.eof // an end that an event has reported must still be read
+		c.readable = c.eof // if an event has reported the end of the stream, one more read must fetch it
 	}
 	c.countIn(n)
 	return n, true
@@ -98,7 +98,7 @@ func (c *client) write(buf []byte, last bool) int {
 	return n
 }
 
-// touch records that the client brought or took n bytes.
+// touch records that the client has sent or received n bytes.
 func (c *client) touch(n int) {
 	if c.x != nil {
 		c.x.lastActivity = c.w.Now()
@@ -174,8 +174,8 @@ func (c *client) flushTLS() bool {
 	return !broken
 }
 
-// closeWrite sends the end of the stream. It returns false if other bytes still wait; then call it again when
-// they were sent.
+// closeWrite sends the end of the stream. It returns false if encrypted bytes still wait for the socket; call it again
+// when they have been sent.
 func (c *client) closeWrite() bool {
 	if s := c.via.tls; s != nil {
 		s.closeNotify()
@@ -218,11 +218,11 @@ func (x *exchange) hasPipelined() bool {
 }
 
 const (
-	// tlsChunk is how many bytes are encrypted at a time. What the socket does not take of them waits in the
-	// connection.
+	// tlsChunk is how many bytes are encrypted at a time. The part that the socket does not take waits in
+	// tlsConn.ciphertext.
 	tlsChunk = 32 << 10
-	// maxCiphertext bounds the bytes that may wait although nothing was written. These are responses to key updates,
-	// if the client does not read them.
+	// maxCiphertext bounds the encrypted bytes that may pile up while the proxy only reads. crypto/tls answers key
+	// updates by itself, and these answers pile up if the peer does not read them.
 	maxCiphertext = 64 << 10
 )
 
@@ -234,24 +234,24 @@ const (
 //   - Write never fails and takes everything, since tls.Conn cannot go on after a part of a record. The bytes
 //     go into the loop's buffer, which is sent at once. What the socket does not take waits here.
 //
-// During the handshake, a goroutine uses it, and both methods wait: see handshake.
+// During the handshake, a separate goroutine uses the tlsConn, and Read and Write block: see the type handshake.
 type tlsConn struct {
 	w    *worker
 	conn *tls.Conn
 	fd   int32
 
 	drained         bool // the socket had no more bytes, and no event has come since
-	hungUp          bool // an event has reported its end, which must still be read
-	truncated       bool // the connection ended before the stream did (close_notify)
+	hungUp          bool // an event has reported the end of the connection, which must still be read
+	truncated       bool // the connection ended without the peer's close_notify
 	closeNotifySent bool // we have sent the end of our stream (close_notify)
 
-	alert error // with which a backend has ended the connection after the handshake; nil: there was none
+	alert error // the TLS alert with which a backend ended the connection after the handshake; nil: there was none
 
-	ciphertext []byte // waits for the socket, which has taken the first written bytes
+	ciphertext []byte // encrypted bytes for the socket, which has taken ciphertext[:written] so far
 	written    int
 
 	handshake *handshake // nil when the handshake is over
-	queued    bool       // it waits for its handshake to begin
+	queued    bool       // the connection waits in worker.handshakeQueue
 }
 
 // wouldBlock is the error that Read returns when there is nothing to read yet.
@@ -279,7 +279,7 @@ func (s *tlsConn) Read(p []byte) (int, error) {
 	case errno != 0:
 		return 0, errno
 	case n == 0:
-		s.truncated = true // after close_notify nothing is read
+		s.truncated = true // crypto/tls does not read after close_notify, so none has come
 		return 0, io.EOF
 	}
 	s.drained = n < len(p) && !s.hungUp
@@ -339,14 +339,15 @@ func (s *tlsConn) receive(buf []byte) (n int, err error) {
 	switch blocks := errors.Is(err, errWouldBlock); {
 	case n > 0 && !blocks:
 		s.drained, err = false, nil
-	case n == 0 && blocks: // a session ticket or a part of a record has come, which gets no answer
+	case n == 0 && blocks:
+		// A session ticket or a part of a record has come. No answer will carry the ACK for it, so send the ACK now.
 		s.w.Acknowledge(int(s.fd))
 	}
 	return n, err
 }
 
-// send encrypts as much of buf as the socket takes, and one more piece, which waits. last says that the stream
-// ends after buf.
+// send encrypts as much of buf as the socket takes, and up to one more tlsChunk, which waits in s.ciphertext. last says
+// that the stream ends after buf.
 func (s *tlsConn) send(buf []byte, last bool) (n int, broken bool) {
 	for n < len(buf) && !s.pending() {
 		k := min(len(buf)-n, tlsChunk)
@@ -376,7 +377,8 @@ func (s *tlsConn) closeNotify() {
 // pending reports whether encrypted bytes wait for the socket.
 func (s *tlsConn) pending() bool { return s.written < len(s.ciphertext) }
 
-// push sends the encrypted bytes.
+// push sends the bytes that crypto/tls has just encrypted. The part that the socket does not take waits in
+// s.ciphertext.
 func (s *tlsConn) push(last bool) (broken bool) {
 	out := s.w.tlsOut
 	s.w.tlsOut = out[:0]
@@ -416,14 +418,14 @@ func (s *tlsConn) write(out []byte, last bool) (n int, broken bool) {
 	return n, errno != 0 && errno != unix.EAGAIN
 }
 
-// drop gives back what the connection holds.
+// drop discards the encrypted bytes that wait, and returns their buffer to the loop.
 func (s *tlsConn) drop() {
 	s.w.put(s.ciphertext)
 	s.ciphertext, s.written = nil, 0
 }
 
-// maxHandshakes bounds the clients' handshakes that one loop has under way, since each has a goroutine, and
-// about 30 KiB. Further ones wait, and their time runs.
+// maxHandshakes bounds the clients' handshakes that one loop has under way, since each has a goroutine, and about 30
+// KiB. Further handshakes wait in a queue, and that wait counts towards their timeout.
 const maxHandshakes = 1000
 
 // handshake is a TLS handshake in a goroutine of its own. Its computing takes about a millisecond with an RSA
@@ -432,13 +434,14 @@ const maxHandshakes = 1000
 type handshake struct {
 	s          *tlsConn
 	first      []byte        // bytes that the loop has already read
-	wake       chan struct{} // one place: something happened to the descriptor
+	wake       chan struct{} // has capacity 1; signals an event on the descriptor
 	aborted    atomic.Bool
 	tail       handshakeTail
 	unanswered bool // the peer has sent bytes since the last write
 }
 
-// startHandshake does the handshake of s beside the loop, then calls done on it.
+// startHandshake runs the handshake of s in a new goroutine, and then calls done on the loop. first has the bytes that
+// the loop has already read.
 func (w *worker) startHandshake(s *tlsConn, first []byte, done func(error)) {
 	h := &handshake{s: s, first: append([]byte(nil), first...), wake: make(chan struct{}, 1)}
 	s.handshake = h
@@ -472,7 +475,7 @@ func growStack() {
 	runtime.KeepAlive(&frame)
 }
 
-// signal tells that something happened to the descriptor.
+// signal wakes the handshake's goroutine, after an event on the descriptor.
 func (h *handshake) signal() {
 	select {
 	case h.wake <- struct{}{}:
@@ -486,7 +489,8 @@ func (h *handshake) abort() {
 	h.signal()
 }
 
-// acknowledge lets a peer without TCP_NODELAY go on at once, with the rest of its messages or with its first data.
+// acknowledge sends the TCP ACK for the peer's last bytes without delay. A peer without TCP_NODELAY waits for that ACK
+// before it sends the rest of its handshake, or its first data.
 func (h *handshake) acknowledge() {
 	if h.unanswered {
 		h.unanswered = false
@@ -554,7 +558,10 @@ func (c *client) startTLS(server *tlsServer) {
 // than a plain connection.
 func (c *client) beginHandshake() bool {
 	s := c.via.tls
-	if s.handshake != nil || s.queued || !c.readable || c.token == 0 && !c.register() {
+	if begunOrQueued := s.handshake != nil || s.queued; begunOrQueued || !c.readable {
+		return false
+	}
+	if c.token == 0 && !c.register() {
 		return false
 	}
 	if c.w.handshakes >= c.w.maxHandshakes {
@@ -581,10 +588,10 @@ func (c *client) handshakeDone(err error) {
 	c.w.startQueuedHandshakes()
 	n := &c.count().tls
 	if err != nil {
-		if !errors.Is(err, errAborted) { // otherwise it is counted already
+		if !errors.Is(err, errAborted) { // the code that aborted the handshake has accounted for it
 			c.f.handshakeFailed(c.w.log, n, c.source(), "tcp", err)
 		}
-		c.w.CloseWrite(int(c.fd)) // after an alert that gives the reason
+		c.w.CloseWrite(int(c.fd)) // crypto/tls has already sent any alert that gives the reason
 		c.linger(phaseLinger)
 		c.run()
 		return
@@ -593,7 +600,9 @@ func (c *client) handshakeDone(err error) {
 	if c.via.tls.conn.ConnectionState().DidResume {
 		n.resumed.Add(1)
 	}
-	if c.via.tls.conn.ConnectionState().NegotiatedProtocol == alpnACME { // it has seen the proof, and was not asked for a client certificate
+	// An ACME validator has seen the proof in the handshake. It was not asked for a client certificate, so it must not
+	// be served.
+	if c.via.tls.conn.ConnectionState().NegotiatedProtocol == alpnACME {
 		c.closeWrite()
 		c.linger(phaseLinger)
 		c.run()
@@ -624,7 +633,8 @@ func (c *client) handshakeTimeout() {
 	c.close()
 }
 
-// startQueuedHandshakes begins waiting handshakes while there is room. A client that has sent nothing yet, or has gone, needs none.
+// startQueuedHandshakes begins waiting handshakes while there is room. A client that has sent nothing yet, or has gone,
+// takes up no room.
 func (w *worker) startQueuedHandshakes() {
 	for len(w.handshakeQueue) > 0 && w.handshakes < w.maxHandshakes {
 		c := w.handshakeQueue[0]

@@ -18,10 +18,10 @@ type tunnel struct {
 	open        bool
 	clientDone  bool // the client has sent its last byte, and the backend was told
 	backendDone bool // the backend has sent its last byte
-	clientShut  bool // the client was told that
-	backendGone bool // the backend's connection was reset after that
+	clientShut  bool // the client was told that the backend has sent its last byte
+	backendGone bool // the backend's connection was reset after its last byte, while the client could still send
 	spliceUp    bool // so many bytes come from the client at once that a pipe is cheaper
-	spliceDown  bool // the same for the backend
+	spliceDown  bool // so many bytes come from the backend at once that a pipe is cheaper
 }
 
 // openTunnel turns the exchange into a tunnel. Bytes that the client has sent after its request are the first
@@ -33,7 +33,7 @@ func (x *exchange) openTunnel() {
 		x.toBackend.out, x.in, x.pipelined = x.in, nil, false
 	}
 	x.tunnel, x.toClient.live = tunnel{open: true}, true
-	if !x.raw { // the sockets of a TCP session are guarded from the start
+	if !x.raw { // for a TCP session, guard was called on both sockets at the start
 		x.countLatency()
 		x.c.guard()
 		x.up.guard()
@@ -64,7 +64,7 @@ func (x *exchange) pumpTunnel() bool {
 		more = more || down
 	}
 	switch {
-	case x.c.broken: // the caller ends it
+	case x.c.broken: // the caller closes the connection
 	case !ok:
 		x.c.count().cut.Add(1)
 		x.rec.setTermination(byServer, inData, "cut")
@@ -207,8 +207,8 @@ const (
 	maxPipes = 64
 )
 
-// takePipe returns an empty pipe, or nil if there are too many or memory is low. A connection
-// keeps one only while something is in it.
+// takePipe returns an empty pipe, or nil if the loop has too many pipes or memory is low. A connection keeps a pipe
+// only while the pipe holds bytes.
 func (w *worker) takePipe() *loop.Pipe {
 	if w.engine.memoryLow() {
 		return nil
@@ -250,7 +250,8 @@ func (w *worker) closePipes() {
 	}
 }
 
-// fill is read into a pipe, for at most maximum bytes. p is nil if nothing came. ok is false if no pipe is free.
+// fill is like read, but moves at most maximum bytes into a pipe. p is nil if nothing came. ok is false if no pipe can
+// be used now, so that the caller must copy the bytes.
 func (c *client) fill(maximum int64) (p *loop.Pipe, ok bool) {
 	if c.w.Holds(int(c.fd)) {
 		return nil, false
@@ -296,7 +297,8 @@ func (c *client) drainPipe(p *loop.Pipe) *loop.Pipe {
 	return p
 }
 
-// fill is read into a pipe: see client.fill. ended says that the connection has ended: in order if errno is 0.
+// fill is client.fill for a connection to a backend. ended says that the connection has ended; the end was orderly if
+// errno is 0.
 func (u *upstream) fill(maximum int64) (p *loop.Pipe, ended, ok bool, errno syscall.Errno) {
 	if u.w.Holds(int(u.fd)) {
 		return nil, false, false, 0
@@ -340,7 +342,7 @@ func (u *upstream) drainPipe(p *loop.Pipe) (rest *loop.Pipe, ok bool) {
 	return p, true
 }
 
-// canSplice reports whether bytes can pass unchanged, because neither side uses TLS.
+// canSplice reports whether bytes can pass unchanged, because neither side uses TLS or is an HTTP/2 stream.
 func (x *exchange) canSplice() bool {
 	return x.c.via.tls == nil && x.c.via.stream == nil && x.up.tls == nil && x.up.stream == nil
 }
@@ -348,7 +350,8 @@ func (x *exchange) canSplice() bool {
 // spliceResponse passes on a part of a large body through a pipe. ok is false if the body must be copied.
 func (x *exchange) spliceResponse(limit int) (more, ok bool) {
 	size := min(x.toClient.body.Raw(), int64(limit))
-	if !x.canSplice() || !x.responseStarted || x.toClient.framing == http1.Chunked || len(x.partialHead) > 0 || size < spliceMin {
+	inPlainBody := x.responseStarted && x.toClient.framing != http1.Chunked && len(x.partialHead) == 0
+	if !x.canSplice() || !inPlainBody || size < spliceMin {
 		return false, false
 	}
 	p, ended, ok, errno := x.up.fill(size)
@@ -432,7 +435,8 @@ func (x *exchange) pumpRaw() bool {
 // refuseRaw ends a connection for which no backend was found, in such a way that the client notices.
 func (x *exchange) refuseRaw() { x.c.resetNow() }
 
-// sendProxyHeader sends a PROXY header that names the client, if the pool wants one. A fresh socket has room for it.
+// sendProxyHeader sends a PROXY header that names the client, if the pool wants one. It returns false if that fails. A
+// single write is enough, since a new socket has room for the header.
 func (u *upstream) sendProxyHeader() bool {
 	x := u.x
 	version := x.pool.cfg.SendProxy

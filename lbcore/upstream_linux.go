@@ -34,7 +34,7 @@ type upstream struct {
 	stream       *h2UpstreamStream // nil: this is a connection, not a stream
 	owner        *client           // the only client that this connection may serve; nil: any
 
-	reserved           bool // it has a place within the backend's maxconn, to be given back
+	reserved           bool // the connection holds a place within the backend's maxconn, which must be given back
 	connecting         bool
 	reused             bool
 	readable, writable bool
@@ -42,15 +42,15 @@ type upstream struct {
 	noReuse            bool // must not be used again
 }
 
-// upstreams are one loop's connections to one backend. Those that speak HTTP/2 are in h2, and each of their streams
-// is a busy connection.
+// upstreams are one loop's connections to one backend. The HTTP/2 connections are in h2, and each of their streams is
+// an entry in busy.
 type upstreams struct {
 	idle, busy upstreamList
-	private    upstreamList // idle ones that serve one client only
+	private    upstreamList // idle connections that serve one client only
 	h2         []*h2UpstreamConn
 
-	// closesAfter is how long a connection had been idle, at most, when the backend closed it. It is 0 again as soon as a
-	// connection lasts for the pool's whole idle timeout.
+	// closesAfter estimates the backend's own idle timeout. It is the longest time that a connection had been idle when
+	// the backend closed it. It is reset to 0 as soon as a connection lasts for the pool's whole idle timeout.
 	closesAfter time.Duration
 }
 
@@ -89,7 +89,7 @@ func (u *upstream) unlink() {
 func (u *upstream) slot() *backendSlot    { return &u.b.slots[u.w.slot] }
 func (u *upstream) count() *backendCounts { return &u.slot().count }
 
-// connect begins a connection for x. It returns nil if that failed at once. x was told of this.
+// connect begins a connection for x. If that fails at once, it calls x.failed and returns nil.
 func (w *worker) connect(on pickResult, x *exchange) *upstream {
 	b := on.b
 	t := &x.pool.cfg.Timeouts
@@ -111,8 +111,8 @@ func (w *worker) connect(on pickResult, x *exchange) *upstream {
 	return u
 }
 
-// A program that listens at a Unix socket may have a full queue of connections. The kernel does not wait for
-// room in it, as it would for TCP.
+// errBacklogFull means that the program at a Unix socket has a full listen queue. The kernel does not wait for room in
+// that queue, as it would for TCP.
 var errBacklogFull = errors.New("its listen backlog is full")
 
 const backlogPause = 5 * time.Millisecond
@@ -170,7 +170,8 @@ func (u *upstream) closedWhileIdle() {
 	u.close()
 }
 
-// mayCloseSoon reports whether a kept connection is nearly as old as those that its backend has closed.
+// mayCloseSoon reports whether a kept connection has been idle for at least half the time after which its backend has
+// closed other idle connections.
 func (u *upstream) mayCloseSoon() bool {
 	conns := &u.slot().conns
 	return u.list == &conns.idle && conns.closesAfter != 0 && u.w.Now()-u.lastActivity >= conns.closesAfter/2
@@ -181,8 +182,8 @@ func (u *upstream) markBusy() {
 	u.slot().conns.busy.push(u)
 }
 
-// release ends the connection's part in an exchange. It is kept for the next one if ok is true and nothing
-// speaks against it.
+// release ends the connection's part in an exchange. The connection is kept for another exchange if ok is true, it is
+// fit for reuse, and there is room for it. Otherwise it is closed.
 func (u *upstream) release(ok bool) {
 	x := u.x
 	u.x = nil
@@ -197,7 +198,8 @@ func (u *upstream) release(ok bool) {
 	}
 	t := &x.pool.cfg.Timeouts
 	idle := &u.slot().conns.idle
-	ok = ok && !x.raw && !u.tlsPending() && (u.owner != nil || x.pool.cfg.SendProxy == 0) && (!u.readable || u.quiet())
+	namesOneClient := u.owner == nil && x.pool.cfg.SendProxy != 0 // by its PROXY header, so it cannot be shared
+	ok = ok && !x.raw && !u.tlsPending() && !namesOneClient && (!u.readable || u.quiet())
 	if !ok || u.noReuse || u.eof || u.connecting || u.b.gone() {
 		u.close()
 		return
@@ -224,8 +226,8 @@ func (u *upstream) abandon() {
 	u.release(false)
 }
 
-// quiet reports whether there is really nothing to read. It is for when an event has come, or cannot be ruled
-// out.
+// quiet reports whether there is really nothing to read. It asks the socket, so it is meant for cases in which an event
+// has come, or may be on its way.
 func (u *upstream) quiet() bool {
 	switch {
 	case u.stream != nil:
@@ -237,8 +239,8 @@ func (u *upstream) quiet() bool {
 	return !u.readable
 }
 
-// maxPrivate bounds the idle connections that only one client may use. With HTTP/1.1, a client can use only one
-// for each pool.
+// maxPrivate bounds the idle connections that one client may keep for itself. An HTTP/1.1 client needs only one such
+// connection for each pool.
 const maxPrivate = 16
 
 // makePrivate makes the connection serve only this client from now on. The client has signed in on it, or was
@@ -273,8 +275,8 @@ func (u *upstream) leaveOwner() {
 	}
 }
 
-// privateConn returns an idle connection that serves only this client, or nil. It must be to b. If b is nil, it may be
-// to any backend of the request's pool that gets requests.
+// privateConn returns an idle connection to b that serves only this client, or nil. If b is nil, the connection may
+// lead to any available backend of the request's pool.
 func (x *exchange) privateConn(b *Backend) *upstream {
 	for _, u := range x.c.conn().via.privateConns {
 		if u.b == b || b == nil && u.b.pool == x.targetPool && u.b.available() {
@@ -334,13 +336,14 @@ func (u *upstream) Ready(ev loop.Events) {
 		return
 	}
 	x := u.x
-	if x != nil && ev&loop.Broken != 0 && x.tunnel.backendDone && !x.tunnel.clientDone {
+	onlyClientSends := x != nil && x.tunnel.backendDone && !x.tunnel.clientDone
+	if onlyClientSends && ev&loop.Broken != 0 {
 		x.tunnel.backendGone = true
 	}
 	switch {
 	case x == nil:
-		// A kept connection has nothing to report but its end. But the event may be about bytes that were read
-		// since.
+		// The only news on an idle connection is that it has ended. But the event may be stale, and be about bytes that
+		// have been read since.
 		if u.eof || u.readable && !u.quiet() {
 			u.closedWhileIdle()
 		}
@@ -361,8 +364,9 @@ func (u *upstream) Ready(ev loop.Events) {
 	x.c.run()
 }
 
-// handshakeTime returns how long the network took for the connection that has just been made. The loop's clock also counts
-// the loop's own delay and lost packets, so the kernel is asked if the time would put off hedging.
+// handshakeTime returns how long the network took for the TCP handshake that has just ended. The loop's clock also
+// counts the loop's own delay and lost packets. So if the measured time would raise the hedge delay, the kernel's
+// round-trip time caps it.
 func (u *upstream) handshakeTime() time.Duration {
 	took := u.w.Now() - u.dialedAt
 	if hedgeDelayFor(took) > hedgeAfter {
@@ -465,8 +469,8 @@ func (u *upstream) Expired() {
 	c.run()
 }
 
-// failed tells the request that the connection could not be made, or has ended. If two connections are hedged, one of
-// them may fail.
+// failed tells the request that the connection could not be made, or has ended. If u is the request's hedgedConn, the
+// failure is only recorded, and the request goes on with its other connection.
 func (u *upstream) failed(kind failureKind, err error) {
 	x := u.x
 	if x.hedgedConn != u {
@@ -548,7 +552,8 @@ func (u *upstream) handshakeDone(err error) {
 		return
 	}
 	c := x.c
-	if err == nil && x.pool.cfg.http2() && !x.raw && u.tls.conn.ConnectionState().NegotiatedProtocol != alpnHTTP2 {
+	needsHTTP2 := x.pool.cfg.http2() && !x.raw
+	if err == nil && needsHTTP2 && u.tls.conn.ConnectionState().NegotiatedProtocol != alpnHTTP2 {
 		err = errNoHTTP2
 	}
 	if err != nil {
@@ -587,11 +592,12 @@ func (u *upstream) readTLS(buf []byte) (n int, ok bool, errno syscall.Errno) {
 		u.countIn(n)
 		return n, true, 0
 	}
+	inTunnel := u.x != nil && u.x.tunnel.open
 	switch {
 	case errors.Is(err, errWouldBlock):
 		u.readable = false
 		return 0, false, 0
-	case errors.Is(err, io.EOF) && (!u.tls.truncated || u.x != nil && u.x.tunnel.open): // many servers leave out close_notify
+	case errors.Is(err, io.EOF) && (!u.tls.truncated || inTunnel): // many servers leave out close_notify
 		return 0, true, 0
 	}
 	// In TLS 1.3, a backend that wants a client certificate says so only now.
@@ -601,7 +607,7 @@ func (u *upstream) readTLS(buf []byte) (n int, ok bool, errno syscall.Errno) {
 	return 0, true, unix.ECONNRESET
 }
 
-// writeTLS is write with TLS. It takes one piece more than it can send, and that piece waits.
+// writeTLS is write with TLS. It may take up to one tlsChunk more than the socket accepts; these bytes wait in u.tls.
 func (u *upstream) writeTLS(buf []byte) (n int, ok bool) {
 	broken := u.tls.flush()
 	if !broken && !u.tls.pending() {

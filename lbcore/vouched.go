@@ -6,13 +6,14 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// vouchedHeaders has, by pool, the request headers that an app believes because some frontend sets them. The app cannot
-// tell by which way a request has come, so a client's own copies are removed on every way. It is immutable.
+// vouchedHeaders lists, by pool, the request headers that an app trusts because some frontend sets them. The app cannot
+// tell through which frontend or rule a request has come, so a client's own copies of these headers are removed on
+// every route to the pool. The map is immutable.
 type vouchedHeaders map[string]poolHeaders
 
 type poolHeaders struct {
-	identity route.IdentityHeaders // they name the user or the certificate, so no sender may bring them
-	address  route.IdentityHeaders // they name the client's address, so only a trusted proxy may bring them
+	identity route.IdentityHeaders // headers that name the user or the certificate; no sender may supply them
+	address  route.IdentityHeaders // headers that name the client's address; only a trusted proxy may supply them
 }
 
 // add adds the names that h lacks.
@@ -39,7 +40,7 @@ func vouchedHeadersOf(frontends []FrontendConfig) vouchedHeaders {
 func (all vouchedHeaders) addFrontend(c *FrontendConfig) {
 	byFilter := make([]route.IdentityHeaders, len(c.Filters))
 	for i, f := range c.Filters {
-		f.Attached = false // addRule decides where it applies
+		f.Attached = false // addRule decides below which rules an attached filter applies to
 		byFilter[i] = slices.Concat(route.IdentityHeadersOf([]route.Filter{f}), route.SignInHeadersOf([]route.Filter{f}))
 	}
 	addRule := func(r *route.Rule) {
@@ -48,7 +49,8 @@ func (all vouchedHeaders) addFrontend(c *FrontendConfig) {
 			h.add(poolHeaders{address: []string{c.ClientAddressHeader, c.TrustedHeader}})
 			for i, names := range byFilter {
 				f := &c.Filters[i]
-				if len(names) > 0 && f.AppliesTo(r, c.Pool) && (!f.Attached || r != nil && slices.Contains(r.Filters, f.Name)) {
+				namedByRule := r != nil && slices.Contains(r.Filters, f.Name)
+				if len(names) > 0 && f.AppliesTo(r, c.Pool) && (!f.Attached || namedByRule) {
 					h.add(poolHeaders{identity: names})
 				}
 			}

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// connectOnly finds out whether a program listens at addr. It sends a reset in place of the last packet of the handshake.
-// So the program never accepts a connection, which it might log, or hold against this host.
+// connectOnly finds out whether a program listens at addr. It sends a reset in place of the last packet of the
+// handshake. So the program never accepts a connection, which it might log, or count as an error of this host.
 func connectOnly(ctx context.Context, addr netip.AddrPort) error {
 	family, to := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Port: int(addr.Port()), Addr: addr.Addr().As16()})
 	if a := addr.Addr().Unmap(); a.Is4() {
@@ -20,7 +20,8 @@ func connectOnly(ctx context.Context, addr netip.AddrPort) error {
 	if err != nil {
 		return os.NewSyscallError("socket", err)
 	}
-	// Without these two options the result is the same. In a client, the first one holds back that packet.
+	// On a client socket, TCP_DEFER_ACCEPT holds back the last packet of the handshake. SO_LINGER with a time of 0
+	// makes Close send a reset. Errors are ignored, since the check has the same result without these options.
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, 1)
 	_ = unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 	failed := unix.Connect(fd, to)
@@ -32,7 +33,7 @@ func connectOnly(ctx context.Context, addr netip.AddrPort) error {
 		if err != nil {
 			return err
 		}
-		if err := raw.Write(func(fd uintptr) bool { // a second call reports the result of the first
+		if err := raw.Write(func(fd uintptr) bool { // a second connect reports the result of the first
 			failed = unix.Connect(int(fd), to)
 			return failed != unix.EALREADY
 		}); err != nil {
@@ -45,8 +46,8 @@ func connectOnly(ctx context.Context, addr netip.AddrPort) error {
 	return os.NewSyscallError("connect", failed)
 }
 
-// selfConnected reports whether a socket has connected to itself. The kernel allows that if no program listens at the
-// port, and the port is one that it gives to clients.
+// selfConnected reports whether a socket has connected to itself. That can happen if no program listens at the port,
+// and the port is in the kernel's range of ephemeral ports.
 func selfConnected(fd int, addr netip.AddrPort) bool {
 	own, err := unix.Getsockname(fd)
 	if err != nil {

@@ -14,10 +14,10 @@ import (
 const MaxDirect = 2048
 
 // Direct is a question that the caller asks on a TCP socket of its own, without TLS. So one goroutine can ask thousands
-// of servers. The results have the same words as those of [Asker.Ask].
+// of servers. The errors have the same texts as those of [Asker.Ask].
 type Direct struct {
 	Addr    netip.AddrPort // where to connect
-	Request []byte         // what to send then; nil: the connection is the answer
+	Request []byte         // what to send after connecting; nil: the check passes once the connection is made
 
 	asker *Asker
 }
@@ -29,7 +29,8 @@ func (a *Asker) Direct(addr netip.AddrPort) (Direct, bool) {
 		addr = netip.AddrPortFrom(addr.Addr(), a.q.Port)
 	}
 	d := Direct{Addr: addr, asker: a}
-	if a.q.Kind != HTTP || a.q.HTTP2 || a.q.Preface != "" || a.pattern != nil {
+	simpleHTTP1 := a.q.Kind == HTTP && !a.q.HTTP2 && a.q.Preface == "" && a.pattern == nil
+	if !simpleHTTP1 {
 		return d, a.onlyConnects()
 	}
 	var request bytes.Buffer
@@ -56,7 +57,7 @@ func (d *Direct) Passes(status int) bool { return !d.asker.expects() && d.asker.
 
 var readers = sync.Pool{New: func() any { return bufio.NewReader(nil) }}
 
-// ReadResponse returns the result for the response in r. A read must end when ctx does.
+// ReadResponse returns the result for the response in r. The caller must make reads from r return when ctx ends.
 func (d *Direct) ReadResponse(ctx context.Context, r io.Reader) error {
 	buffered := readers.Get().(*bufio.Reader)
 	defer readers.Put(buffered)

@@ -55,7 +55,7 @@ func dnsQuery(domain, record string) ([]byte, error) {
 
 func (a *Asker) probeDNS(ctx context.Context, c net.Conn, _ string) error {
 	query := bytes.Clone(a.query)
-	rand.Read(query[:2]) // its ID; this never fails
+	rand.Read(query[:2]) // the query's ID; rand.Read never fails
 	exchange := exchangeOnStream
 	if _, datagrams := c.(*net.UDPConn); datagrams {
 		exchange = exchangeDatagrams
@@ -67,8 +67,8 @@ func (a *Asker) probeDNS(ctx context.Context, c net.Conn, _ string) error {
 	return unhealthy("the query for %s %s got %s", a.q.Domain, a.q.Record, cmp.Or(dnsErrors[code], fmt.Sprintf("the error %d", code)))
 }
 
-// exchangeDatagrams waits for the response to a query by UDP. Without one nothing shows that the server is there, so the
-// failure counts like that of a connection.
+// exchangeDatagrams sends a query by UDP, and waits for the response. Without a response nothing shows that the server
+// is there, so that failure counts as a failure to connect.
 func exchangeDatagrams(ctx context.Context, c net.Conn, query []byte) (dnsmessage.RCode, error) {
 	resend := time.AfterFunc(dnsResend, func() { _, _ = c.Write(query) })
 	defer resend.Stop()
@@ -81,14 +81,15 @@ func exchangeDatagrams(ctx context.Context, c net.Conn, query []byte) (dnsmessag
 		if err != nil {
 			return 0, kindError{fmt.Errorf("no answer: %w", failureCause(ctx, err)), errNoConnection}
 		}
-		if code, err := responseCode(query, response[:n]); err == nil { // others may be late responses to earlier checks
+		if code, err := responseCode(query, response[:n]); err == nil { // other datagrams may be late responses to earlier checks
 			return code, nil
 		}
 	}
 	return 0, errNotDNS
 }
 
-// exchangeOnStream does so where each message begins with its length (RFC 1035, 4.2.2).
+// exchangeOnStream sends a query on a stream connection, and reads the response. On a stream, each message begins with
+// its length (RFC 1035, 4.2.2).
 func exchangeOnStream(ctx context.Context, c net.Conn, query []byte) (dnsmessage.RCode, error) {
 	length := binary.BigEndian.AppendUint16(nil, uint16(len(query)))
 	if _, err := c.Write(slices.Concat(length, query)); err != nil {

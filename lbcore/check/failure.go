@@ -6,7 +6,8 @@ import (
 	"syscall"
 )
 
-// Failure says for programs how a check has failed, as [Reason] does for people. The zero value means that it has not.
+// Failure describes a failed check for programs, as [Reason] does for people. The zero value means that the check has
+// not failed.
 type Failure struct {
 	Stage  Stage
 	Cause  Cause
@@ -23,7 +24,7 @@ const (
 	StageResponse  Stage = "response"
 )
 
-// Cause is what has stopped a check. It is empty for all but the following ones.
+// Cause is what has stopped a check. It is empty unless one of the following constants applies.
 type Cause string
 
 // The causes that have a name.

@@ -30,7 +30,7 @@ func (a *Asker) probeHTTP(ctx context.Context, c net.Conn, host string) error {
 func (a *Asker) httpRequest(ctx context.Context, c net.Conn, host string) *http.Request {
 	req := a.request(ctx, c, host, a.q.Send)
 	for _, h := range a.q.Headers {
-		if http.CanonicalHeaderKey(h[0]) == "User-Agent" { // only the first is sent
+		if http.CanonicalHeaderKey(h[0]) == "User-Agent" { // net/http sends only the first value, so the default must go
 			req.Header.Del(h[0])
 		}
 		req.Header.Add(h[0], h[1])
@@ -96,7 +96,7 @@ func (a *Asker) send(c net.Conn, req *http.Request) (*http.Response, error) {
 
 // limited bounds what is read of a response.
 func (a *Asker) limited(r io.Reader) io.Reader {
-	return io.LimitReader(r, int64(maxHead+2*a.q.ExpectBytes)) // chunks have heads of their own
+	return io.LimitReader(r, int64(maxHead+2*a.q.ExpectBytes)) // doubled to leave room for the framing of chunks
 }
 
 // readHead reads the head of the final response.
@@ -132,14 +132,14 @@ func sendHTTP2(c net.Conn, req *http.Request) (*http.Response, error) {
 	return t.RoundTrip(req)
 }
 
-// The protocol is grpc/doc/PROTOCOL-HTTP2.md and grpc/health/v1/health.proto of gRPC.
+// gRPC defines this protocol in grpc/doc/PROTOCOL-HTTP2.md and grpc/health/v1/health.proto.
 const (
 	healthPath = "/grpc.health.v1.Health/Check"
-	framePart  = 5    // bytes before a message: compressed or not, and its length
-	maxMessage = 4096 // bytes of a response; an honest one has two
+	framePart  = 5    // bytes before a message: a flag for compression, and the length
+	maxMessage = 4096 // bytes of a response; a normal gRPC health response has two
 )
 
-// servingStates are those of HealthCheckResponse.
+// servingStates are the names of the states in a HealthCheckResponse, by number.
 var servingStates = []string{"UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"}
 
 const serving = 1
@@ -167,7 +167,7 @@ func (a *Asker) probeGRPC(ctx context.Context, c net.Conn, host string) error {
 	if resp.StatusCode != http.StatusOK {
 		return unhealthy("%s: HTTP status %s, want 200", what, statusText(resp.StatusCode))
 	}
-	body, err := io.ReadAll(io.LimitReader(resp.Body, framePart+maxMessage+1)) // trailers come with its end
+	body, err := io.ReadAll(io.LimitReader(resp.Body, framePart+maxMessage+1)) // trailers arrive only at the body's end
 	if err != nil {
 		return fmt.Errorf("%s: cannot read the response: %w", what, failureCause(ctx, err))
 	}

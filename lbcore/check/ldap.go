@@ -8,7 +8,8 @@ import (
 	"net"
 )
 
-// An anonymous bind of LDAPv3, as message 1 (RFC 4511, 4.2), and the tags of its response.
+// bindRequest is an anonymous bind of LDAPv3 with the message ID 1 (RFC 4511, 4.2). The other constants are the BER
+// tags in its response.
 const (
 	bindRequest = "\x30\x0c\x02\x01\x01\x60\x07\x02\x01\x03\x04\x00\x80\x00"
 
@@ -39,20 +40,20 @@ func (a *Asker) probeLDAP(ctx context.Context, c net.Conn, _ string) error {
 	}
 }
 
-// parseBindResponse reads the result of a bind, and the server's message about it. code is -1 if b is something else.
-// more reports whether the end has not come yet.
+// parseBindResponse reads the result code of a bind, and the server's diagnostic message. code is -1 if b is not a bind
+// response. more reports that b is incomplete, so that more must be read.
 func parseBindResponse(b []byte) (code int, words []byte, more bool) {
 	tag, message, _, more := cutBER(b)
 	if more && (len(b) == 0 || b[0] == berSequence) {
 		return -1, nil, true
 	}
-	_, _, rest, _ := cutBER(message) // its number
+	_, _, rest, _ := cutBER(message) // skip the message ID
 	answer, result, _, _ := cutBER(rest)
 	kind, value, rest, _ := cutBER(result)
 	if tag != berSequence || answer != ldapBindResponse || kind != berEnumerated || len(value) != 1 {
 		return -1, nil, false
 	}
-	_, _, rest, _ = cutBER(rest) // the entry that it is about
+	_, _, rest, _ = cutBER(rest) // skip matchedDN
 	_, words, _, _ = cutBER(rest)
 	return int(value[0]), words, false
 }

@@ -22,7 +22,7 @@ const (
 	maxAuthSwitches   = 4
 
 	mysqlAccessDenied, mysqlAccessDeniedNoPassword, mysqlInsecureTransport = 1045, 1698, 3159
-	// MySQL 8.4 gives an unknown user a plugin at random, which may be one that is not loaded.
+	// MySQL 8.4 picks a random authentication plugin for an unknown user, and that plugin may not be loaded.
 	mysqlPluginNotLoaded = 1524
 
 	mysqlTooManyConnections, mysqlTooManyOfUser = 1040, 1203
@@ -39,13 +39,13 @@ const MySQLHostBlocked MySQLError = 1129
 // Error implements error.
 func (e MySQLError) Error() string { return fmt.Sprintf("MySQL error %d", uint16(e)) }
 
-// defaultUser is the name that a database is told if the question has none.
+// defaultUser is the user name for a database check if Question.User is empty.
 const defaultUser = "tandem-check"
 
 var errNotMySQL = unhealthy("the response is not that of a MySQL server")
 
-// probeMySQL logs in without a password, and quits. It always completes the handshake: the server counts those that
-// are broken off, and blocks the host at max_connect_errors. A refused login does not count.
+// probeMySQL logs in without a password, and quits. It always completes the handshake, because the server counts
+// unfinished handshakes, and blocks the host at max_connect_errors. A refused login does not count towards that limit.
 func (a *Asker) probeMySQL(ctx context.Context, c net.Conn, _ string) error {
 	p, err := readMySQL(c)
 	switch {
@@ -67,10 +67,12 @@ func (a *Asker) probeMySQL(ctx context.Context, c net.Conn, _ string) error {
 		}
 		switch p.kind {
 		case mysqlOK:
-			_ = writeMySQL(c, 0, mysqlQuit) // without it the server logs an aborted connection
+			_ = writeMySQL(c, 0, mysqlQuit) // without COM_QUIT the server logs an aborted connection
 			return nil
 		case mysqlError:
-			if a.q.User == "" && (p.code == mysqlAccessDenied || p.code == mysqlAccessDeniedNoPassword || p.code == mysqlInsecureTransport || p.code == mysqlPluginNotLoaded) {
+			loginDenied := p.code == mysqlAccessDenied || p.code == mysqlAccessDeniedNoPassword ||
+				p.code == mysqlInsecureTransport || p.code == mysqlPluginNotLoaded
+			if a.q.User == "" && loginDenied {
 				return nil
 			}
 			return p.refusal(fmt.Sprintf("the login of %q failed", user))
@@ -100,8 +102,8 @@ func writeMySQL(w io.Writer, sequence byte, payload string) error {
 // mysqlPacket is what a check needs of a server's packet.
 type mysqlPacket struct {
 	sequence, kind byte
-	code           MySQLError // of an error
-	text           string     // the message of an error, or the plugin of a switch
+	code           MySQLError // the error number, if kind is mysqlError
+	text           string     // the message of a mysqlError, or the plugin that a mysqlAuthSwitch asks for
 }
 
 func (p mysqlPacket) refusal(what string) error {

@@ -26,7 +26,7 @@ const (
 
 var errNotPostgres = unhealthy("the response is not that of a PostgreSQL server")
 
-// errTryPlain says that a server which offers TLS has not accepted the check with it. It may accept one without.
+// errTryPlain says that a server has not accepted the check over TLS. The server may still accept a check without TLS.
 var errTryPlain = errors.New("not accepted with TLS")
 
 // probePostgres asks for TLS, and starts a session with or without it, like libpq's sslmode=prefer. It sends no secret,
@@ -75,14 +75,14 @@ func (a *Asker) startPostgres(ctx context.Context, c net.Conn, _ string) error {
 	case m.kind != postgresAuthentication:
 		return errNotPostgres
 	case m.wantsPassword:
-		return nil // psql also leaves here, to ask for the password, so the server logs nothing
+		return nil // psql also disconnects here, to prompt for the password, so the server logs nothing
 	}
 	for range maxStartupMessages {
 		switch m, err = readPostgres(c); {
 		case err != nil:
 			return readError(ctx, err)
 		case m.kind == postgresReady:
-			_, _ = io.WriteString(c, postgresTerminate) // without it the server may log a reset
+			_, _ = io.WriteString(c, postgresTerminate) // without Terminate the server may log a reset
 			return nil
 		case m.kind != postgresError:
 		case strings.HasPrefix(m.code, "28"), strings.HasPrefix(m.code, "3D"), strings.HasPrefix(m.code, "42"):
@@ -97,8 +97,8 @@ func (a *Asker) startPostgres(ctx context.Context, c net.Conn, _ string) error {
 // postgresMessage is what a check needs of a server's message.
 type postgresMessage struct {
 	kind          byte
-	wantsPassword bool   // or another proof of identity
-	code, text    string // of an error
+	wantsPassword bool   // the server asks for a password, or for another proof of identity
+	code, text    string // the SQLSTATE and the message, if kind is postgresError
 }
 
 func (m postgresMessage) refusal() error {

@@ -14,12 +14,12 @@ import (
 	"time"
 )
 
-// maxReads bounds how often the bytes that come over TCP are searched.
+// maxReads bounds the reads for one response. Over TCP, each read is followed by a search of all bytes so far.
 const maxReads = 100
 
-// Ask asks the question at addr, over TLS if cfg is not nil. The server's name is the one in cfg, or else the
-// address. Ask returns nil if the response is good, and an [*Unwell] for any other response. It ends when ctx does;
-// the error then has the cause of that.
+// Ask asks the question at addr, over TLS if cfg is not nil. The server's name is the one in cfg, or else the address.
+// Ask returns nil if the response is good, and an [*Unwell] for any other response. It returns when ctx ends; the error
+// then has the context's cause.
 func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, cfg *tls.Config) error {
 	if a.q.Port != 0 {
 		addr = netip.AddrPortFrom(addr.Addr(), a.q.Port)
@@ -151,7 +151,7 @@ func (a *Asker) dialError(ctx context.Context, err error) error {
 	return fmt.Errorf("%w%s: %w", errNoConnection, a.portSuffix(), failureCause(ctx, err))
 }
 
-// hint says what to look at if a Unix socket cannot be reached. It returns "" for other places.
+// hint says what to look at if a Unix socket cannot be reached. It returns "" for other networks and other errors.
 func (p endpoint) hint(err error) string {
 	switch {
 	case p.network != "unix":
@@ -171,8 +171,8 @@ func (a *Asker) portSuffix() string {
 	return fmt.Sprintf(" to port %d", a.q.Port)
 }
 
-// failureCause returns the reason of a failure. If ctx has ended, that is the reason. Otherwise it is err without
-// the parts that only name the place.
+// failureCause returns the reason for a failure. If ctx has ended, the reason is the context's cause. Otherwise it is
+// err without the wrappers that only name the operation, the address or the path.
 func failureCause(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -4,8 +4,8 @@
 //	a, err := check.New(check.Question{Kind: check.HTTP, Path: "/healthz"})
 //	err = a.Ask(ctx, addr, nil) // nil: it is well
 //
-// Each question has a connection of its own, which is closed afterwards. The response is read up to a limit, and
-// never shown as it came: see [Reason].
+// Each question has a connection of its own, which is closed afterwards. The response is read up to a limit, and is
+// sanitized before it is shown: see [Reason].
 //
 // The caller decides when to ask, and what follows from a response.
 package check
@@ -46,7 +46,7 @@ const (
 	MaxHeaders     = 32      // lines
 	MaxSend        = 4096    // bytes
 	MaxExpect      = 1024    // bytes of the expected text
-	MaxExpectBytes = 1 << 20 // bytes in which it is searched
+	MaxExpectBytes = 1 << 20 // bytes of a response that are searched for the expected text
 	MaxService     = 256     // bytes of a service's name
 	MaxUser        = 128     // bytes of a user's name
 	MaxSteps       = 16
@@ -57,7 +57,7 @@ const (
 // Question says what to ask, and which response is good. The zero value only opens a connection.
 type Question struct {
 	Kind Kind `json:"kind"`
-	// Port replaces the port of the address; 0: it does not.
+	// Port replaces the port of the address, unless it is 0.
 	Port uint16 `json:"port,omitempty"`
 
 	// Method (default GET), Path (default "/"), Headers and HTTP2 are for requests by HTTP. Without TLS, HTTP/2
@@ -74,17 +74,17 @@ type Question struct {
 	// Send is the body of a request by HTTP, or what TCP sends first.
 	Send string `json:"send,omitempty"`
 	// Expect must be in the response: in the body of an HTTP response, or in what comes over TCP. Pattern, an
-	// expression of package regexp, must match it. Both look only at the first ExpectBytes (default
-	// DefaultExpectBytes). With HTTP, the pattern is tried once, when all of these bytes are there. Over TCP,
-	// nothing says when that is, so it is tried at each piece that comes.
+	// expression of package regexp, must match the response. Both look only at the first ExpectBytes (default
+	// DefaultExpectBytes). With HTTP, the pattern is tried once, when all of these bytes are there. Over TCP, nothing
+	// marks the end of the response, so the pattern is tried after each read.
 	Expect      string `json:"expect,omitempty"`
 	Pattern     string `json:"pattern,omitempty"`
 	ExpectBytes int    `json:"expect_bytes,omitempty"`
 
 	// Preface is sent before everything else, even the TLS handshake. It is a header of the PROXY protocol.
 	Preface string `json:"-"`
-	// NameAddresses replaces the Preface over TCP by a header of version 1 with the connection's own addresses. That
-	// version has no word for a check, and some servers refuse its "UNKNOWN".
+	// NameAddresses replaces the Preface, on TCP connections, by a PROXY header of version 1 with the connection's own
+	// addresses. Version 1 cannot mark a connection as a health check, and some servers refuse its "UNKNOWN".
 	NameAddresses bool `json:"-"`
 
 	// Steps are a conversation over one TCP connection. They replace Send, Expect and Pattern.
@@ -137,13 +137,13 @@ func (s Statuses) has(status int) bool {
 // Asker asks one question. It may be used from any goroutine.
 type Asker struct {
 	q       Question
-	url     *url.URL // of HTTP and GRPC, without scheme and host
+	url     *url.URL // the URL for HTTP and GRPC, without scheme and host
 	pattern *regexp.Regexp
 	steps   []*Asker // one for each of Question.Steps
-	query   []byte   // of DNS, with the ID 0
+	query   []byte   // the query for DNS, with the ID 0
 }
 
-// New fills in the defaults of q. The error names everything that is wrong with q.
+// New returns an Asker for q, with the defaults filled in. The error names everything that is wrong with q.
 func New(q Question) (*Asker, error) {
 	a := &Asker{q: q}
 	a.defaults()
@@ -164,7 +164,8 @@ func New(q Question) (*Asker, error) {
 		}
 	}
 	a.validate(bad)
-	if len(q.Steps) > 0 && (a.q.Kind != TCP || q.Send != "" || q.Expect != "" || q.Pattern != "") {
+	sendsOrExpects := q.Send != "" || q.Expect != "" || q.Pattern != ""
+	if len(q.Steps) > 0 && (a.q.Kind != TCP || sendsOrExpects) {
 		bad("steps of a check: want kind %q, and nothing to send or to expect beside them", TCP)
 	}
 	for i, s := range q.Steps[:min(len(q.Steps), MaxSteps)] {
@@ -267,7 +268,7 @@ const (
 // about to stop, and still finish its requests.
 type Unwell struct {
 	reason string
-	status int // of an HTTP response, if that is what is wrong
+	status int // the status of an HTTP response, if the status is what is wrong
 }
 
 // NewUnwell returns an Unwell, for a check of the caller's own.
@@ -280,7 +281,7 @@ var ErrFull = errors.New("the server is full")
 // health or role: another balancer's check may pass.
 var ErrDenied = errors.New("the server denies access")
 
-// kindError marks an error as one of a kind, such as [ErrFull], and keeps its words.
+// kindError makes an error also match a sentinel such as [ErrFull], without changing its text.
 type kindError struct {
 	error
 	kind error
@@ -327,5 +328,5 @@ func truncate(s string, n int) string {
 			return s[:n-less]
 		}
 	}
-	return s[:n] // it is not text
+	return s[:n] // s is not valid UTF-8
 }

@@ -6,17 +6,17 @@ import (
 	"strings"
 )
 
-// minSecret is the length from which a word of a request is hidden where a response repeats it. Shorter ones, such as
-// PING, would hide too much of what an operator needs to see.
+// minSecret is the minimum length of a word that hide treats as a secret. Hiding shorter words, such as PING, would
+// remove too much of what an operator needs to see.
 const minSecret = 8
 
-// withoutQuery returns a path as reasons show it. Its query may have a token.
+// withoutQuery returns a path as error messages show it: without its query, which may contain a token.
 func withoutQuery(path string) string {
 	path, _, _ = strings.Cut(path, "?")
 	return path
 }
 
-// hide removes from a response what it repeats of the request's query, header values and body.
+// hide masks the parts of a response that echo the request's query, header values or body, since these may be secrets.
 func (a *Asker) hide(response []byte) []byte {
 	_, query, _ := strings.Cut(a.q.Path, "?")
 	sent := []string{query, a.q.Send}

@@ -21,44 +21,47 @@ const Never time.Duration = -1
 // MaxField bounds each text from a client, in bytes. Longer texts are cut.
 const MaxField = 2048
 
-// Entry is one request or TCP connection. All fields except Time and Frontend may be zero. Texts are not kept.
+// Entry is one request or TCP connection. All fields except Time and Frontend may be zero. This package keeps no
+// reference to an Entry's texts, so the caller may reuse their memory.
 type Entry struct {
 	Time     time.Time // when its first byte came
 	Frontend string
 	Client   netip.AddrPort
-	Source   netip.Addr // the address that limits count; JSON has it if it is not Client's
+	Source   netip.Addr // the address that limits by source apply to; in JSON only, and only if it differs from Client
 	Trace    [16]byte   // the request's trace, in JSON only; zero: none
 	TCP      bool       // a TCP connection without a request
 	TLS      bool
 
 	Method, Host, Target, UserAgent, Referer []byte // Method is empty if the request was not understood
-	Minor                                    int    // of HTTP/1
+	Minor                                    int    // the minor version of HTTP/1
 	HTTP2, HTTP3                             bool   // both are set for HTTP/3
 
-	User        string             // of a password, or of a sign-in service
-	Certificate *route.Certificate // the client's
+	User        string             // the user who was authenticated by a password, or by a sign-in service
+	Certificate *route.Certificate // the client's certificate
 
 	Rule, Pool, Backend string
-	Status              int // 0: none was sent
+	Status              int // 0: no response was sent
 	In, Out             uint64
 
 	// How long the phases took; Never for one that was not reached.
 	Request  time.Duration // from its first byte until its head was complete
 	Queue    time.Duration // until the first attempt on a backend
 	Connect  time.Duration // until there was a connection to the backend that answered
-	Response time.Duration // until the head of its response had come
+	Response time.Duration // until the head of that backend's response had come
 	Total    time.Duration // from the first byte until the last one of the response was with the kernel
 
-	// Flags say how the request or connection ended, like HAProxy's first two. The first one is the side that
-	// ended it: C and c the client, by its own will or a timeout; S and s the backend; P this proxy; L this
-	// proxy, as it should; - none. The second one is the phase: R the request, Q the queue, C the connection, H
-	// the head of the response, D data, - none.
+	// Flags say how the request or connection ended, like the first two characters of HAProxy's termination state.
+	// Flags[0] is the side that ended it: C the client, c a timeout of the client, S the backend, s a timeout of the
+	// backend, P this proxy after an error or a refusal, L this proxy with a regular response of its own. Flags[1] is
+	// the phase: R the request, Q the queue, C connecting, H the head of the response, D data. Both are '-' after a
+	// normal end.
 	Flags  [2]byte
-	Reason string // why the proxy ended it, a stable word
+	Reason string // why the proxy ended the request or connection, as a keyword that never changes
 
-	Retries                                       int
-	Redispatched                                  bool
-	Conns, FrontendConns, PoolConns, BackendConns int64 // connections and requests under way, as HAProxy's actconn, feconn, beconn and srv_conn
+	Retries      int
+	Redispatched bool
+	// These count the connections and requests under way, like HAProxy's actconn, feconn, beconn and srv_conn.
+	Conns, FrontendConns, PoolConns, BackendConns int64
 }
 
 // plain appends a text. It writes bytes that could end a field or a line as '_'.
@@ -177,7 +180,7 @@ func (e *Entry) proto() string {
 	return " HTTP/1.1"
 }
 
-// encode writes quotes, and everything that is not visible ASCII, as "#" and two digits, as HAProxy does.
+// encode writes quotes, "#" and everything that is not visible ASCII as "#" and two hex digits, as HAProxy does.
 func encode(dst, s []byte) []byte {
 	const hex = "0123456789ABCDEF"
 	for _, c := range s {

@@ -11,7 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/logformat"
 )
 
-// Details are the values that only a format can ask for.
+// Details are the values that only a custom format can ask for. The JSON and HAProxy forms need only an Entry.
 type Details struct {
 	Headers       []byte // the values of the format's placeholders for headers, each ended by a line feed
 	Local, Server netip.AddrPort
@@ -28,8 +28,8 @@ func AppendLine(dst []byte, f logformat.Format, e *Entry, d *Details) []byte {
 	return append(appendFormat(dst, f, e, d, true), '\n')
 }
 
-// AppendValue appends the value of a header in a format. Missing values are empty, and nothing is encoded: what comes
-// from a request that was parsed is valid in a header.
+// AppendValue appends a header value that is given as a format. Missing values are empty. Nothing is encoded, since all
+// text from a parsed request is valid in a header.
 func AppendValue(dst []byte, f logformat.Format, e *Entry, d *Details) []byte {
 	return appendFormat(dst, f, e, d, false)
 }
@@ -136,7 +136,8 @@ func (e *Entry) number(name string, d *Details) (n int64, is bool) {
 	return 0, false
 }
 
-// appendBare appends the value of a placeholder that is no number, and still never stands in quotes.
+// appendBare appends the value of a placeholder that is not a number, but is never quoted either: a time, or the
+// termination flags.
 func (e *Entry) appendBare(dst []byte, name string) (out []byte, is bool) {
 	switch name {
 	case "t", "tr":
@@ -156,7 +157,8 @@ func (e *Entry) appendBare(dst []byte, name string) (out []byte, is bool) {
 	return dst, false
 }
 
-// appendText appends the value of any other placeholder, or nothing if it has none.
+// appendText appends the value of a placeholder that neither number nor appendBare handles, or nothing if it has no
+// value.
 func (e *Entry) appendText(dst []byte, name string, d *Details, log bool) []byte {
 	request := func(b []byte) []byte {
 		if log {
@@ -248,7 +250,8 @@ func (e *Entry) certificateText(name string) string {
 	return ""
 }
 
-// escape rewrites the value that begins at from. In the log, no byte of a client can end the line or a quoted field.
+// escape escapes the value in dst[from:]. In a log line, this keeps a client's bytes from ending the line or a quoted
+// field.
 func escape(dst []byte, from int, p *logformat.Part, log bool) []byte {
 	const hex = "0123456789ABCDEF"
 	end := len(dst)
@@ -256,7 +259,7 @@ func escape(dst []byte, from int, p *logformat.Part, log bool) []byte {
 		switch c := dst[i]; {
 		case p.Escape && (c == '"' || c == '\\' || c == ']'):
 			dst = append(dst, '\\', c)
-		case log && (c < ' ' || c >= 0x7f || c == '"' || c == '\\' || p.Header != "" && (c == '#' || c == '{' || c == '|' || c == '}')):
+		case log && (unsafeInLog(c) || p.Header != "" && unsafeInLoggedHeader(c)):
 			dst = append(dst, '#', hex[c>>4], hex[c&15])
 		default:
 			dst = append(dst, c)
@@ -264,3 +267,10 @@ func escape(dst []byte, from int, p *logformat.Part, log bool) []byte {
 	}
 	return dst[:from+copy(dst[from:], dst[end:])]
 }
+
+// unsafeInLog reports whether c must be encoded in every value of a log line.
+func unsafeInLog(c byte) bool { return c < ' ' || c >= 0x7f || c == '"' || c == '\\' }
+
+// unsafeInLoggedHeader reports whether c must also be encoded in the value of a header. HAProxy logs headers as {a|b},
+// and "#" begins an encoded byte.
+func unsafeInLoggedHeader(c byte) bool { return c == '#' || c == '{' || c == '|' || c == '}' }

@@ -9,12 +9,13 @@ import "time"
 //	0 ─────────── low ─── full ─── critical ─── Budget
 //	              60 %    80 %     90 %
 //
-// On the way to low, transfers read less and less ahead: see Share. From full on, connections are closed or refused: see Plan.
+// As the memory in use approaches low, transfers read less and less ahead: see Share. From full on, connections are
+// closed or refused: see Plan.
 type Budget int64
 
-// Of returns the budget of a process that uses used, if other processes leave it available more. The configured budget
-// shrinks to what there is, but not below a quarter: giving up the last client would not save the host. An old proxy that
-// still drains is such a process.
+// Of returns the effective budget of a process. used is the memory that the process has now, and available is how much
+// more the other processes leave it; one of those may be an old proxy that still drains. The configured budget shrinks
+// to used plus available, but not below a quarter of its size: dropping the last clients would not save the host.
 func Of(configured, used, available int64) Budget {
 	return Budget(min(configured, max(configured/4, used+min(available, configured))))
 }
@@ -23,13 +24,15 @@ func (b Budget) low() int64      { return int64(b) / 5 * 3 }
 func (b Budget) full() int64     { return int64(b) / 5 * 4 }
 func (b Budget) critical() int64 { return int64(b) / 10 * 9 }
 
-// backlogRoom is what stalled connections may hold even beyond full. Closing so few would gain nothing.
+// backlogRoom is how much stalled connections may hold together even when memory is full. Closing them for so little
+// memory would gain nothing.
 func (b Budget) backlogRoom() int64 { return int64(b) / 20 }
 
-// MaxGrowth is the Growth of a large budget. Half of it carries a gigabit per second at a round trip of 100 ms.
+// MaxGrowth is the most that Growth returns. A window of half this size carries a gigabit per second at a round trip of
+// 100 ms.
 const MaxGrowth = 32 << 20
 
-// Growth returns by how much the windows of one connection may grow.
+// Growth returns by how much the flow-control windows of one connection may grow.
 func (b Budget) Growth(used int64) int64 { return min(max(0, b.low()-used)/4, MaxGrowth) }
 
 // Low reports whether the proxy must save memory where it can.
@@ -39,12 +42,13 @@ func (b Budget) Low(used int64) bool { return used >= b.low() }
 func (b Budget) Full(used int64) bool { return used >= b.full() }
 
 const (
-	fillRate    = 2 << 30 // per second: about the fastest that connections fill buffers
+	fillRate    = 2 << 30 // bytes per second: about the fastest that connections fill buffers
 	minInterval = 20 * time.Millisecond
 	maxInterval = time.Second
 )
 
-// Interval returns when to measure again: before the budget can have been spent.
+// Interval returns the time until the next measurement. It is short enough that the rest of the budget cannot be used
+// up meanwhile.
 func (b Budget) Interval(used int64) time.Duration {
 	seconds := min(float64(int64(b)-used)/fillRate, maxInterval.Seconds())
 	return max(minInterval, time.Duration(seconds*float64(time.Second)))

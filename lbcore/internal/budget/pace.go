@@ -9,8 +9,8 @@ import (
 // its receiver takes in aheadTime, and at most its share of the free memory. That much may wait in each of three places:
 // the sender's socket, the proxy, and the receiver's socket.
 //
-// A long transfer begins small. A window cannot be taken back, and a large one makes the sender's own buffer grow, until
-// the sender waits so long for room there that it gives up.
+// A long transfer begins with a small receive window. A window that was offered cannot be taken back. A large window
+// also makes the sender's own buffer grow, until the sender waits so long for room in that buffer that it gives up.
 const (
 	pacePeriod = 100 * time.Millisecond
 	aheadTime  = 50 * time.Millisecond
@@ -27,42 +27,46 @@ const (
 	// at once.
 	MaxAhead = 2 << 20
 
-	// A spool holds up to maxSpool. A body beyond longBody holds its sender for long anyway.
+	// A spool (see Budget.Spool) holds up to maxSpool. A body larger than longBody gets no spool, since it ties up its
+	// sender for a long time anyway.
 	maxSpool = 2 * MaxAhead
 	longBody = 8 * MaxAhead
-	// UnknownRest stands for the rest of a body without a length. Without a spool, a slow client would run into the
-	// timeouts of the app.
+	// UnknownRest is the size that is assumed for the rest of a body without a length, so that such a body gets a
+	// spool. Without a spool, a slow client would run into the timeouts of the app.
 	UnknownRest = maxSpool
 
-	// From farRTT on, each round trip that a small first window adds is felt by the client. A body that may
-	// take long then begins with farAhead.
+	// If the sender's round trip is farRTT or more, the client notices each round trip that a small first window adds.
+	// A body that is long, or of unknown length, then begins with a window of farAhead.
 	farRTT   = 2 * time.Millisecond
 	farAhead = 512 << 10
 
-	// windowGain is a window in multiples of what passes in a round trip. A sender may double its rate, and learns of
-	// the window a round trip late.
+	// windowGain is the size of a window, in multiples of the bytes that pass in one round trip. It leaves room for a
+	// sender that doubles its rate, and that learns of the window a round trip late.
 	windowGain = 4
 )
 
-// Share returns how far one transfer may read ahead, beside that many busy ones. Those of a burst start
-// before the next measurement, each with a smaller share, so the first ones must leave most of the room.
+// Share returns how far one transfer may read ahead. busy is the number of transfers that are busy already. Many
+// transfers may start before memory is measured again, each with a smaller share than the one before, so the first ones
+// must leave most of the room free.
 func (b Budget) Share(used, busy int64) int {
 	room := max((b.low()-used)/16, int64(b)/128)
 	return powerOfTwo(min(max(room/(busy+1), MinAhead), MaxAhead))
 }
 
-// ConnectWindow returns the largest first window of a connection to a backend, with that many active clients. A burst of
-// downloads connects before any of them is busy, and keeps the windows that it has offered.
+// ConnectWindow returns the largest first receive window of a connection to a backend. clients is the number of active
+// clients. Share alone is not enough here: downloads that start together all connect before any of them counts as busy,
+// and cannot take back the windows that they have offered.
 func (b Budget) ConnectWindow(clients int64) int {
 	return int(min(max(int64(b)/16/(clients+1), MinAhead), MaxAhead))
 }
 
-// endsSoon reports whether it pays to take a body off its sender early. A rest of 0 is unknown: that may be a live
-// stream, which a buffer only delays.
+// endsSoon reports whether the rest of a body is so short that it pays to read it from the sender early. A rest of 0
+// means an unknown length. Such a body may be a live stream, which a buffer only delays.
 func endsSoon(rest int64) bool { return 0 < rest && rest <= longBody }
 
-// Spool returns how much of a response to take off its backend, however slow the client is, so that a worker of the app
-// is free sooner. rest is what is still to come, and spooled is what the other responses were given.
+// Spool returns the size of a response's spool: how much of the response is received from the backend however slow the
+// client is, so that a worker of the app is free sooner. rest is how much of the response is still to come, and spooled
+// is the sum of the spools of the other responses.
 func (b Budget) Spool(used, spooled, rest int64) int {
 	wanted := min(rest, b.LargestSpool())
 	if !endsSoon(rest) || spooled+wanted > b.spoolRoom() || b.Low(used) {
@@ -85,7 +89,7 @@ func powerOfTwo(n int64) int { return 1 << (bits.Len64(uint64(n)) - 1) }
 type Pace struct {
 	ahead int           // 0: the transfer is too small to matter so far
 	since time.Duration // when this period began
-	moved int64         // the total at that time
+	moved int64         // Progress.Moved when this period began
 }
 
 // Progress is what is known about a transfer before a read.
@@ -93,7 +97,7 @@ type Progress struct {
 	Now    time.Duration
 	Moved  int64 // in total
 	Rest   int64 // still to come; 0: unknown
-	Waited bool  // the receiver has held it up until now
+	Waited bool  // the transfer has been waiting for its receiver until now
 	Share  int   // see Budget.Share
 }
 
@@ -101,8 +105,8 @@ func (t Progress) bounded(ahead int64) int {
 	return powerOfTwo(min(max(ahead, slowAhead), int64(t.Share)))
 }
 
-// firstWindow is that of a transfer whose pace is not known yet. It is no larger than the body, since a kept connection
-// keeps its buffer, and may carry a live stream next.
+// firstWindow returns the receive window of a transfer whose pace is not known yet. The window is no larger than the
+// body needs, since a kept connection keeps its buffer, and may carry a live stream next.
 func (t Progress) firstWindow(rtt time.Duration) int {
 	far, fitsBuffers := rtt >= farRTT, t.Rest <= 2*int64(t.Share)
 	switch {
@@ -125,7 +129,7 @@ func (p *Pace) Ahead(share int) int {
 // Large reports whether the transfer has moved enough to be paced.
 func (p *Pace) Large() bool { return p.ahead > 0 }
 
-// Due reports whether Update must be called. For a small transfer it never is.
+// Due reports whether Update must be called. A small transfer never needs an Update.
 func (p *Pace) Due(t Progress) bool {
 	if !p.Large() {
 		return t.Moved >= int64(min(paceFrom, t.Share/2))
@@ -138,8 +142,9 @@ func (p *Pace) passes(t Progress, d time.Duration) int64 {
 	return int64(float64(t.Moved-p.moved) * float64(d) / float64(max(t.Now-p.since, pacePeriod)))
 }
 
-// Update adapts Ahead, and returns the receive window for a sender with that round trip. The kernel's own tuning would
-// go by the most that was ever read in one round trip, which for a near sender is a single burst.
+// Update adapts Ahead to the transfer's pace, and returns the receive window for a sender whose round trip is rtt. The
+// kernel's own tuning does not fit: it goes by the most that was ever read in one round trip, which for a nearby sender
+// is a single burst.
 func (p *Pace) Update(t Progress, rtt time.Duration) (window int) {
 	window = t.bounded(p.passes(t, aheadTime))
 	switch {

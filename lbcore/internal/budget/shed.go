@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// State says how a connection deals with the bytes that wait in it. Connections are shed in this order.
+// State says how well a connection passes on its backlog, the bytes that wait in it. When memory runs out, connections
+// are shed (closed) in the order of these states.
 type State uint8
 
 const (
@@ -22,7 +23,7 @@ const (
 	startBytes = 1 << 20
 	// stallTime is long, since the kernel of a slow reader asks for more only when 100 kB or so have been read.
 	stallTime = 5 * time.Second
-	// progressPart is the part of its backlog that a connection must move in stallTime.
+	// A connection counts as stalled unless it moves at least 1/progressPart of its backlog within stallTime.
 	progressPart = 8
 )
 
@@ -37,7 +38,7 @@ type Sample struct {
 type History struct {
 	backlogged bool
 	progressAt time.Duration
-	moved      int64 // at progressAt
+	moved      int64 // Sample.Moved at progressAt
 }
 
 // Conn is a connection as a Plan needs it.
@@ -67,12 +68,13 @@ func (h *History) Add(now time.Duration, s Sample) Conn {
 // Plan is what to do until the next measurement.
 type Plan struct {
 	Shed   []int // the indices of the connections to close
-	Pause  bool  // new connections must wait, until those are closed
+	Pause  bool  // new connections must wait until the connections in Shed are closed
 	Refuse bool  // there is no room for new connections, and none will be made
 }
 
-// Plan sheds stalled connections first. Next go transfers that have just begun, so that small requests are still served.
-// The others go only if the whole budget is exceeded. Among equals the largest goes first.
+// Plan decides which connections to close. Stalled connections go first. Next go transfers that have just begun, so
+// that small requests are still served. The others go only if the whole budget is exceeded. Within one state, the
+// connection that holds the most memory goes first.
 //
 // Connections that are not stalled may always hold a quarter of the budget. So if a large configuration alone fills the
 // budget, clients are still served.
@@ -89,7 +91,8 @@ func (b Budget) Plan(used int64, conns []Conn) (p Plan) {
 	quarter := int64(b) / 4
 	p.Refuse = held[Settled] > quarter && b.Full(used-held[Stalled]-held[Starting]-held[Moving])
 	all := held[Stalled] + held[Starting] + held[Moving] + held[Settled]
-	// shed closes connections if the proxy uses more than from, until it uses no more than to, or all hold no more than keep.
+	// shed does nothing unless used exceeds from. It then closes connections in state s until used has fallen to the
+	// level to, or the remaining connections together hold no more than keep.
 	shed := func(s State, from, to, keep int64) {
 		if used <= from {
 			return
