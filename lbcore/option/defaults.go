@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// SetDefaults gives the fields of a struct of this package their defaults, where they are zero and zero is no valid
-// value. So a number whose lower bound is 0 stays 0, and false stays false.
+// SetDefaults fills in the defaults of one of this package's structs. It changes a field only if the field is zero and
+// zero is not a valid value for it. So a number whose lower bound is 0 stays 0, and false stays false.
 func SetDefaults[T any](options *T) {
 	for f, v := range reflect.ValueOf(options).Elem().Fields() {
 		def, low := f.Tag.Get("default"), f.Tag.Get("min")

@@ -5,8 +5,9 @@ import (
 	"reflect"
 )
 
-// UnmarshalJSON reads each field by its tag, or by its name in Go as version 1.0 wrote it. A struct that embeds Limits
-// inherits this method, and would read nothing else. It should embed a type of its own: type limits option.Limits.
+// UnmarshalJSON accepts each field under the name in its JSON tag, or under its Go name, which Tandem 1.0 writes. A
+// struct that embeds Limits inherits this method, so its other fields would not be decoded. Such a struct should embed
+// a derived type instead: type limits option.Limits.
 func (l *Limits) UnmarshalJSON(data []byte) error {
 	type plain Limits
 	return unmarshalBothNames(data, (*plain)(l))
@@ -24,7 +25,8 @@ func (t *FrontendTimeouts) UnmarshalJSON(data []byte) error {
 	return unmarshalBothNames(data, (*plain)(t))
 }
 
-// unmarshalBothNames decodes data into a struct, first as if it had no tags. So a tag wins if data has both names.
+// unmarshalBothNames decodes data into a struct twice: first by the Go names of the fields, then by their tags. So the
+// tag's name wins if data has both names.
 func unmarshalBothNames[T any](data []byte, into *T) error {
 	var fields []reflect.StructField
 	for f := range reflect.TypeFor[T]().Fields() {

@@ -2,8 +2,9 @@
 // file to lbcore. The tags of a field give its key in the file, its default and bounds there, and its name in the JSON
 // between processes. A frontend's key with the tag only:"http" is refused in other modes.
 //
-// A program that does not know a field leaves it zero. So zero must either mean what lbcore did without the field, or lie
-// below the field's bounds: see [SetDefaults].
+// A sender that does not know a field, such as an older version of Tandem, leaves the field zero. So zero must either
+// select the behaviour that lbcore had without the field, or lie below the field's lower bound, in which case
+// [SetDefaults] replaces it.
 package option
 
 import "time"
@@ -20,11 +21,12 @@ type Frontend struct{}
 
 // PoolTimeouts bound the phases of a backend connection. Zero means the default.
 type PoolTimeouts struct {
-	// Connect bounds the handshakes of TCP and TLS. A request that can go to another backend does so much earlier. For
-	// the others, the default outlasts TCP's retransmissions through any pause that does not take a backend down.
+	// Connect bounds the TCP and TLS handshakes. A request that can switch to another backend does so much earlier. For
+	// requests that cannot switch, the default is long enough for TCP's retransmissions to bridge any pause that is too
+	// short to mark the backend as down.
 	Connect time.Duration `json:"connect_timeout" toml:"connect_timeout" default:"20s" min:"10ms" max:"1m"`
-	// Server bounds the wait for the head of the response, and each later wait for more of its body. Then the client
-	// gets 504, or a cut response.
+	// Server bounds the wait for the head of the response, and each later wait for more of its body. When it expires,
+	// the client gets a 504 or a truncated response.
 	Server time.Duration `json:"server_timeout" toml:"server_timeout" default:"30s" min:"100ms" max:"24h"`
 	// Idle is how long an unused connection is kept. gunicorn closes connections after
 	// 2 s, so the default makes sure that we close first.
@@ -38,10 +40,11 @@ type Limits struct {
 	Head int `json:"max_head" toml:"max_header_bytes" default:"16384" min:"1024" max:"65535" only:"http"`
 	// Body bounds a request body, in bytes. A larger one is answered with 413. 0 means no limit.
 	Body int64 `json:"max_body" toml:"max_body_bytes" default:"0" min:"0" max:"1099511627776" only:"http"`
-	// MinRate is the lowest rate, in bytes per second, at which a client may send a body or take a response. It
-	// is an average over the time in which the proxy waits for the client. Without it, a client could keep a
-	// connection for ever with a byte now and then. A client may lag behind by FrontendTimeouts.Client. At most 1 MiB.
-	// For lbcore, 0 means lbcore.DefaultMinRate and -1 none. In the file and between processes, 0 means none.
+	// MinRate is the lowest rate, in bytes per second, at which a client may send a body or read a response. The rate
+	// is averaged over the time in which the proxy waits for the client. Without this limit, a client could hold a
+	// connection for ever by sending a byte now and then. A client may fall behind the rate by the duration
+	// FrontendTimeouts.Client. MinRate is at most 1 MiB. For lbcore, 0 means lbcore.DefaultMinRate and -1 means no
+	// limit. In the configuration file and in the JSON between processes, 0 means no limit.
 	MinRate int `json:"min_rate" toml:"min_rate" default:"128" min:"0" max:"1048576" only:"http"`
 	// Fields bounds the number of header fields of a request (431) and of a response (502). At most 1000.
 	Fields int `json:"max_fields,omitempty" toml:"max_header_fields" default:"100" min:"16" max:"1000" only:"http"`
@@ -50,11 +53,12 @@ type Limits struct {
 // FrontendTimeouts bound the phases of a client connection. Zero means the
 // default. All are exact to about 100 ms.
 type FrontendTimeouts struct {
-	// Handshake runs from accept to the end of the TLS handshake (default 10 s). The file has it among the keys of TLS.
+	// Handshake bounds the time from accept to the end of the TLS handshake (default 10 s). It has no toml tag, because
+	// the configuration file sets it as frontend.tls.handshake_timeout.
 	Handshake time.Duration `json:",omitempty"`
-	// Header bounds the time until the head of a request is complete. It runs from the request's
-	// first byte, or from accept or the end of the TLS handshake. Then the client gets 408, or no response if it
-	// has sent nothing.
+	// Header bounds the time until the head of a request is complete. It runs from the request's first byte, or from
+	// accept or the end of the TLS handshake. When it expires, the client gets a 408, or no response if it has sent
+	// nothing.
 	Header time.Duration `json:"header_timeout" toml:"header_timeout" default:"10s" min:"100ms" max:"10m"`
 	// Idle bounds how long a kept connection waits for its next request. Then the connection is closed.
 	Idle time.Duration `json:"idle_timeout" toml:"idle_timeout" default:"60s" min:"100ms" max:"24h"`

@@ -22,29 +22,29 @@ const (
 	Busy // the password was not compared, because too many others wait
 )
 
-// maxRemembered bounds the hashes in each of a Checker's two generations of correct passwords.
+// maxRemembered limits the entries in each of a Checker's two caches of correct passwords, current and previous.
 const maxRemembered = 100_000
 
 type digestKey = [sha256.Size]byte
 
 // Checker checks the passwords of clients that are not trusted. Any goroutine may use it.
 //
-//   - Comparisons take a bounded share of the processors. Those that wait are bounded in number and in time.
+//   - Comparisons take a bounded share of the processors. The queue is bounded in length and in waiting time.
 //   - Sources that have made few attempts go first.
 //   - A correct password is remembered, so a user who has signed in never waits for others.
 //   - An unknown name takes as long as a known one.
 type Checker struct {
-	key     [32]byte // without it, the remembered digests say nothing about the passwords
+	key     [32]byte // random key for digest, so that the cached digests alone reveal nothing about the passwords
 	workers int
 	rest    float64 // after a comparison, a worker rests for this multiple of its duration
 	fits    func(hash, password string) bool
 
 	cache             sync.RWMutex
-	current, previous map[string]digestKey // correct passwords, by hash
+	current, previous map[string]digestKey // maps a user's hash to the digest of the correct password
 
-	mu      sync.Mutex // protects what follows; taken before cache
+	mu      sync.Mutex // protects the fields below; lock it before cache
 	queue   queue
-	running int // workers
+	running int // number of worker goroutines that are running
 }
 
 // NewChecker returns a Checker whose comparisons use at most that many processors on average, such as 0.25. It has
@@ -78,7 +78,7 @@ func (c *Checker) digest(b []byte) digestKey {
 	return sha256.Sum256(append(append(room[:0], c.key[:]...), b...))
 }
 
-// remember keeps one password for each hash, so no user can push another one out.
+// remember caches a correct password. Each hash has a single entry, so one user cannot evict the entries of others.
 func (c *Checker) remember(hash, password string) {
 	c.cache.Lock()
 	defer c.cache.Unlock()
@@ -88,7 +88,7 @@ func (c *Checker) remember(hash, password string) {
 	c.current[hash] = c.digest([]byte(password))
 }
 
-// Check waits for the verdict about a client's name and password. If ctx ends first, it is Busy.
+// Check waits for the verdict about a client's name and password. If ctx ends first, the verdict is Busy.
 func (c *Checker) Check(ctx context.Context, users *Users, source netip.Addr, name, password string) Verdict {
 	verdict := make(chan Verdict, 1)
 	c.Start(users, source, name, password, func(v Verdict) { verdict <- v })
@@ -127,7 +127,7 @@ func (c *Checker) Start(users *Users, source netip.Addr, name, password string, 
 	}
 }
 
-// work compares passwords until none waits.
+// work compares passwords until the queue is empty.
 func (c *Checker) work() {
 	for a := c.next(); a != nil; a = c.next() {
 		began := time.Now()
@@ -137,7 +137,8 @@ func (c *Checker) work() {
 	}
 }
 
-// next refuses the attempts that have waited too long, and returns the next one. After nil, the worker must end.
+// next answers Busy to the attempts that have waited too long, and returns the next attempt. If it returns nil, the
+// calling worker no longer counts as running and must exit.
 func (c *Checker) next() *attempt {
 	now := time.Now()
 	c.mu.Lock()
@@ -163,7 +164,8 @@ func (c *Checker) compare(a *attempt) Verdict {
 	return Wrong
 }
 
-// finish gives the verdict to a, and to all equal attempts: a browser sends many requests at once.
+// finish delivers the verdict to attempt a, and to all queued attempts with the same name and password. Such duplicates
+// are common, because a browser sends many requests at once.
 func (c *Checker) finish(a *attempt, verdict Verdict) {
 	c.mu.Lock()
 	equal := append(c.queue.remove(func(o *attempt) bool { return o.id == a.id }), a)

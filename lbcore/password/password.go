@@ -1,8 +1,8 @@
 // Package password compares passwords with the hashes that crypt(3) and htpasswd make of them: bcrypt ($2a$,
 // $2b$, $2y$), SHA-256 and SHA-512 ($5$, $6$), yescrypt ($y$) and MD5 ($1$, $apr1$).
 //
-// A comparison is made to take long: from a thousandth of a second up to some seconds. So it must not run where
-// others wait for it. A [Checker] runs comparisons for clients that are not trusted.
+// A comparison is slow by design: it takes from a millisecond up to several seconds. So it must not run on a goroutine
+// that other work waits for. A [Checker] runs comparisons for clients that are not trusted.
 package password
 
 import (
@@ -18,14 +18,15 @@ import (
 	"golang.org/x/crypto/bcrypt"
 )
 
-// Bounds for the cost of one comparison: some seconds.
+// These limits keep the cost of one comparison within a few seconds.
 const (
-	maxBcrypt = 17        // logarithm of its rounds
+	maxBcrypt = 17        // bcrypt's cost, the base-2 logarithm of its rounds
 	maxSHA    = 5_000_000 // rounds
 	maxLength = 512       // bytes of a password, as in crypt(3)
 )
 
-// lastPart is the length of a hash's last part, for each method that this package knows. That of bcrypt includes the salt.
+// lastPart maps each supported method to the length of the text after the last "$" of a hash. For bcrypt, that text
+// includes the salt.
 var lastPart = map[string]int{"1": 22, "apr1": 22, "2a": 53, "2b": 53, "2y": 53, "5": 43, "6": 86, "y": 43}
 
 // methodOf returns the word between the first two dollar signs of a hash, or "".
@@ -56,8 +57,8 @@ func Problem(hash string) string {
 	return ""
 }
 
-// Damage says why no password can fit a hash that has no [Problem], as when it was cut off while it was copied. It returns
-// "" if the hash is whole.
+// Damage says why no password can match a hash, although the hash has no [Problem]. For example, it may have been cut
+// off when it was copied. Damage returns "" if the hash is intact.
 func Damage(hash string) string {
 	want := lastPart[methodOf(hash)]
 	switch sum := hash[strings.LastIndexByte(hash, '$')+1:]; {
@@ -72,18 +73,19 @@ func Damage(hash string) string {
 	return ""
 }
 
-// isYescrypt reports whether package yescrypt takes the parameters and the salt of a hash. That package can only tell
-// by computing it.
+// isYescrypt reports whether package yescrypt accepts the parameters and the salt of a hash. The checks are repeated
+// here because that package makes them only as part of computing the hash, which is slow.
 func isYescrypt(hash string) bool {
 	w := strings.Split(hash, "$")
 	if len(w) != 5 || w[0] != "" || w[1] != "y" {
 		return false
 	}
 	_, logN, r, err := yescrypt.DecodeSetting([]byte(w[2]))
-	return err == nil && logN >= 10 && logN <= 18 && r >= 1 && r <= 32 && yescrypt.Decode64([]byte(w[3])) != nil
+	costInRange := logN >= 10 && logN <= 18 && r >= 1 && r <= 32
+	return err == nil && costInRange && yescrypt.Decode64([]byte(w[3])) != nil
 }
 
-// digest decodes a SHA hash. It returns nil if the text is none.
+// digest decodes a SHA-256 or SHA-512 hash. It returns nil if the text is not such a hash.
 func digest(hash string) algorithm.Digest {
 	if !strings.HasPrefix(hash, "$5$") && !strings.HasPrefix(hash, "$6$") {
 		return nil
@@ -121,8 +123,13 @@ type md5Hash struct{ magic, salt, sum string }
 // parseMD5 returns false for a text that is no such hash.
 func parseMD5(hash string) (h md5Hash, ok bool) {
 	w := strings.Split(hash, "$")
-	if len(w) != 4 || w[0] != "" || w[1] != "1" && w[1] != "apr1" || w[2] == "" || len(w[2]) > 8 || len(w[3]) != 22 ||
-		strings.Trim(w[3], cryptDigits) != "" {
+	if len(w) != 4 || w[0] != "" {
+		return md5Hash{}, false
+	}
+	isMD5 := w[1] == "1" || w[1] == "apr1"
+	validSalt := w[2] != "" && len(w[2]) <= 8
+	validSum := len(w[3]) == 22 && strings.Trim(w[3], cryptDigits) == ""
+	if !isMD5 || !validSalt || !validSum {
 		return md5Hash{}, false
 	}
 	return md5Hash{"$" + w[1] + "$", w[2], w[3]}, true
@@ -132,7 +139,8 @@ func (h md5Hash) fits(password string) bool {
 	return subtle.ConstantTimeCompare([]byte(h.sumOf([]byte(password))), []byte(h.sum)) == 1
 }
 
-// sumOf is the method as Poul-Henning Kamp wrote it for FreeBSD, odd steps included.
+// sumOf computes the SUM part of the hash. It follows md5crypt as Poul-Henning Kamp wrote it for FreeBSD, including its
+// peculiar steps.
 func (h md5Hash) sumOf(password []byte) string {
 	salt := []byte(h.salt)
 	join := func(parts ...[]byte) []byte {
@@ -178,7 +186,7 @@ func (h md5Hash) sumOf(password []byte) string {
 
 const cryptDigits = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 
-// appendDigits appends the n lowest digits of v to the base 64, the lowest first.
+// appendDigits appends the n lowest base-64 digits of v, the lowest first.
 func appendDigits(dst []byte, v uint, n int) []byte {
 	for range n {
 		dst = append(dst, cryptDigits[v&63])

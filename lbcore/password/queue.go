@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	maxWaiting = 1024            // attempts in the queue
-	maxWait    = 5 * time.Second // of one attempt
-	// The counts of attempts by source are reset after countFor, or when there are maxSources of them.
+	maxWaiting = 1024            // the most attempts that the queue holds
+	maxWait    = 5 * time.Second // the longest that an attempt may wait
+	// The counts of attempts per source are reset after countFor, or when maxSources sources have been counted.
 	countFor   = time.Minute
 	maxSources = 1 << 16
 )
@@ -42,7 +42,8 @@ func sourceOf(a netip.Addr) netip.Prefix {
 	return p
 }
 
-// push adds an attempt. If the queue is full, it removes and returns the last one, which may be a itself.
+// push adds an attempt. If the queue overflows, push removes and returns the last attempt in it, which may be the new
+// one.
 func (q *queue) push(now time.Time, a *attempt) (dropped *attempt) {
 	if !now.Before(q.resetAt) || len(q.attempts) >= maxSources {
 		q.attempts, q.resetAt = map[netip.Prefix]int{}, now.Add(countFor)

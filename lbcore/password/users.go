@@ -11,7 +11,7 @@ import (
 // Users is an immutable list of names with their hashes.
 type Users struct {
 	hashes map[string][]string
-	decoys []string // all hashes, sorted
+	decoys []string // all hashes, sorted; lookup picks one of them for an unknown name
 	seed   [sha256.Size]byte
 }
 
@@ -27,9 +27,9 @@ func NewUsers(all iter.Seq2[string, string]) *Users {
 	return u
 }
 
-// lookup returns the hashes to compare a password with. An unknown name gets the hash of some user, so that it takes
-// as long as a known one even if the list mixes kinds of hashes. It gets the same one each time and in each process,
-// and only those who have the hashes can tell which.
+// lookup returns the hashes to compare a password with. An unknown name gets the hash of some user as a decoy, so that
+// its check takes as long as that of a known name, even if the list mixes kinds of hashes. A name gets the same decoy
+// each time and in each process, and the choice cannot be predicted without knowing the hashes.
 func (u *Users) lookup(name string) (hashes []string, known bool) {
 	sum := sha256.Sum256(append(u.seed[:], name...))
 	if hashes, known = u.hashes[name]; known || len(u.decoys) == 0 {

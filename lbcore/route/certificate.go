@@ -17,13 +17,14 @@ import (
 // printable ASCII: any other byte is written as a backslash and two hexadecimal digits.
 type Certificate struct {
 	Subject, Issuer string // as in RFC 4514: "CN=ann,O=Example"
-	SANs            string // with commas between them, and none within: "DNS:a.example.com,email:ann@example.com"
+	SANs            string // comma-separated; commas in a name are escaped: "DNS:a.example.com,email:ann@example.com"
 	Fingerprint     string // SHA-256, in lower case and without colons
 	Encoded         string // DER in base64
 
-	// These are as HAProxy writes them, so they keep UTF-8. Only control characters are escaped.
+	// The fields below are in HAProxy's format, so they keep UTF-8. Only control characters, and a space at either end,
+	// are escaped.
 	SlashedSubject, SlashedIssuer string // "/O=Example/CN=ann"
-	CommonName                    string // the first of the subject
+	CommonName                    string // the subject's first CN attribute
 }
 
 // NewCertificate describes c.
@@ -68,7 +69,7 @@ func valueText(value any) string {
 	return "#" + hex.EncodeToString(der)
 }
 
-// firstCommonName differs from name.CommonName, which is the last one.
+// firstCommonName returns the first CN attribute of a name, whereas name.CommonName holds the last.
 func firstCommonName(name pkix.Name) string {
 	for _, a := range name.Names {
 		if attributeNames[a.Type.String()] == "CN" {
@@ -135,7 +136,7 @@ func distinguishedName(der []byte) string {
 
 var attributeEscaper = strings.NewReplacer(`\`, `\\`, `,`, `\,`, `+`, `\+`, `"`, `\"`, `<`, `\<`, `>`, `\>`, `;`, `\;`)
 
-// escapeAttribute follows RFC 4514, 2.4. A final space becomes digits, since a header would lose it.
+// escapeAttribute follows RFC 4514, 2.4. A final space is written as \20, since header values lose trailing spaces.
 func escapeAttribute(s string) string {
 	s = escapeBytes(attributeEscaper.Replace(s), "")
 	if rest, ok := strings.CutSuffix(s, " "); ok {
@@ -147,7 +148,7 @@ func escapeAttribute(s string) string {
 	return s
 }
 
-// escapeBytes escapes the bytes that are in also, or are not printable ASCII.
+// escapeBytes escapes the bytes of s that are not printable ASCII, and those that occur in the string also.
 func escapeBytes(s, also string) string {
 	var out []byte
 	for _, c := range []byte(s) {
@@ -160,7 +161,7 @@ func escapeBytes(s, also string) string {
 	return string(out)
 }
 
-// anyValue in a condition fits every certificate, or every user.
+// anyValue is the wildcard in conditions on certificates and users: it fits every certificate, or every user.
 const anyValue = "*"
 
 // ReadsCertificate reports whether a condition, negated or not, is about the client's certificate.
@@ -172,7 +173,8 @@ func (r *Rule) needsCertificate() bool {
 	return len(r.Subjects)+len(r.Issuers)+len(r.SANs)+len(r.Fingerprints) > 0
 }
 
-// matchesCertificate is for a rule that needs a certificate. c is nil if the client has none.
+// matchesCertificate reports whether c meets the certificate conditions of a rule that has some (see needsCertificate).
+// c is nil if the client has no certificate.
 func (r *Rule) matchesCertificate(c *Certificate) bool {
 	fits := func(list []string, is func(string) bool) bool {
 		return len(list) == 0 || slices.Contains(list, anyValue) || slices.ContainsFunc(list, is)
@@ -258,7 +260,8 @@ func NewHosts(names []string) (*Hosts, error) {
 	return &Hosts{newRule(&Rule{Hosts: names})}, nil
 }
 
-// Contains compares a host as a rule does. It overwrites the host in s.
+// Contains reports whether the set has the host, which is compared as in a rule. It overwrites the host that s holds
+// from an earlier Match.
 func (h *Hosts) Contains(host []byte, s *Scratch) bool {
 	s.host = plainHost(s.host[:0], host)
 	return h.rule.matchesHost(s.host)

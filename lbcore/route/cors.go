@@ -14,9 +14,10 @@ type CORS struct {
 	// AllowOrigins has origins as browsers send them. In "https://*.example.com", "*" stands for one label. "*" alone is any origin.
 	AllowOrigins []string `json:"cors_origins,omitempty" toml:"cors_origins" max:"100"`
 
-	AllowMethods     []string      `json:"cors_methods,omitempty" toml:"cors_methods" max:"100"`               // empty: any
-	AllowHeaders     []string      `json:"cors_headers,omitempty" toml:"cors_headers" max:"100"`               // of requests; empty: any
-	ExposeHeaders    []string      `json:"cors_expose_headers,omitempty" toml:"cors_expose_headers" max:"100"` // besides those that the backend names
+	AllowMethods []string `json:"cors_methods,omitempty" toml:"cors_methods" max:"100"` // empty: any
+	AllowHeaders []string `json:"cors_headers,omitempty" toml:"cors_headers" max:"100"` // request headers; empty: any
+	// ExposeHeaders are exposed in addition to the headers that the backend exposes itself.
+	ExposeHeaders    []string      `json:"cors_expose_headers,omitempty" toml:"cors_expose_headers" max:"100"`
 	AllowCredentials bool          `json:"cors_credentials,omitempty" toml:"cors_credentials" default:"false"`
 	PreflightMaxAge  time.Duration `json:"cors_max_age,omitempty" toml:"cors_max_age" min:"1s" max:"24h"` // 0: the browser decides
 }

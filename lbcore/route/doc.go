@@ -12,8 +12,8 @@
 //
 // Another spelling of a path must not bypass a rule, but servers differ in how they read a path. So a path is
 // compared decoded, except for %2F and %25. If it holds something that servers read in different ways, it is
-// compared once for each way and their combinations. It is refused unless the same rule fits each time
-// ([CompileFor] and [Filters.Match] refuse fewer):
+// compared once for each way (a "reading") and each combination of them. It is refused unless the same rule fits
+// every reading; [CompileFor] and [Filters.Match] are more lenient. The readings are:
 //
 //   - %2F is a slash, or a part of a name; so is a backslash (%5C);
 //   - what follows ";" up to the next slash belongs to the name, or is dropped, before escapes are decoded or
@@ -21,9 +21,9 @@
 //   - several slashes stay as they are, or count as one;
 //   - an escaped escape, such as %252F, is decoded once, or twice.
 //
-// Segments that are "." or ".." under any of these readings are always refused. Clients should resolve them (RFC
-// 3986, 5.2.4); for those that leave a plain ".", a caller can apply [RemoveSingleDots] first. None of this is done if no
-// rule looks at paths.
+// A path is always refused if it has a segment "." or ".." under any of these readings. Clients should resolve such
+// segments (RFC 3986, 5.2.4). To serve clients that leave a plain "." in the path, a caller can apply
+// [RemoveSingleDots] first. If no rule looks at paths, no path is decoded or refused.
 //
 // For routing, paths are compared byte by byte, so upper and lower case are different. But many apps ignore case and a
 // final slash, so whatever protects a path also covers these spellings, and the requests that a rule rewrites to it: see

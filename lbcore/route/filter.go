@@ -20,15 +20,20 @@ type Filter struct {
 	// rewrite or limit the body.
 	Rule
 
-	// Attached says that the filter applies only to the requests of rules that name it. Its conditions do not count.
+	// Attached says that the filter applies only to the requests of rules that name it in Rule.Filters. The filter's
+	// own conditions are then ignored.
 	Attached bool `json:"attached,omitempty"`
 
-	Allow []netip.Prefix `json:"allow,omitempty" toml:"allow" max:"1000"` // clients in none of them get a 403; empty: all are allowed
-	Deny  []netip.Prefix `json:"deny,omitempty" toml:"deny" max:"1000"`   // clients that get a 403, even if Allow contains them
+	// Allow lists the networks of the allowed clients; all other clients get a 403. If it is empty, all are allowed.
+	Allow []netip.Prefix `json:"allow,omitempty" toml:"allow" max:"1000"`
+	// Deny lists the networks whose clients get a 403, even if Allow contains them.
+	Deny []netip.Prefix `json:"deny,omitempty" toml:"deny" max:"1000"`
 
-	Pools []string `json:"pools,omitempty" toml:"pools" max:"10000"` // it applies only to requests for one of these; empty: to all. See AppliesTo.
+	// Pools limits the filter to the requests for these pools. If it is empty, there is no such limit. See AppliesTo.
+	Pools []string `json:"pools,omitempty" toml:"pools" max:"10000"`
 
-	// Conditions on the user of a password, or else of a sign-in service. "*" fits any user.
+	// Conditions on the user's name, which comes from the password check, or else from a sign-in service. "*" fits any
+	// user.
 	Users    []string `json:"user,omitempty" toml:"user" max:"1000"`
 	NotUsers []string `json:"not_user,omitempty" toml:"not_user" max:"1000"`
 
@@ -38,8 +43,9 @@ type Filter struct {
 	ResponseHeaderRegex [][2]string `json:"response_header_regex,omitempty" toml:"response_header_regex" max:"100"` // as Rule.HeaderRegex
 	NotResponseHeaders  [][2]string `json:"not_response_header,omitempty" toml:"not_response_header" max:"100"`     // as Rule.NotHeaders
 
-	// KeyRate limits the requests with each value of KeyRateBy, which is "header:NAME", "cookie:NAME" or "user". Requests
-	// without a value count by their source. Its Per may be up to MaxKeyPer.
+	// KeyRate limits the rate of requests separately for each value of a key. KeyRateBy names the key: "header:NAME",
+	// "cookie:NAME" or "user". Requests that lack the key are counted by their source address. KeyRate.Per may be up to
+	// MaxKeyPer.
 	KeyRate   *Rate  `json:"key_rate,omitempty"`
 	KeyRateBy string `json:"key_rate_by,omitempty" toml:"key_rate_by"`
 
@@ -49,21 +55,23 @@ type Filter struct {
 	FormatRequest  [][2]string `json:"format_request_headers,omitempty" toml:"format_request_headers" max:"64"`
 	FormatResponse [][2]string `json:"format_response_headers,omitempty" toml:"format_response_headers" max:"64"`
 
-	// Expressions for names of headers, without regard to case. They remove what the client or the backend has sent, and
-	// not what rules and filters set.
+	// Headers whose names match one of these regular expressions are removed; case is ignored. This affects only the
+	// headers that the client or the backend has sent, not those that rules and filters set.
 	RemoveRequestRegex  []string `json:"remove_request_headers_regex,omitempty" toml:"remove_request_headers_regex" max:"64"`
 	RemoveResponseRegex []string `json:"remove_response_headers_regex,omitempty" toml:"remove_response_headers_regex" max:"64"`
 
 	ForwardAuth *ForwardAuth `json:"forward_auth,omitempty"`
 
-	CORS // of the filters that fit and have it, the last one decides alone
+	CORS // if several filters with CORS fit a request, only the last one's settings apply
 
 	EditRequest  []HeaderEdit `json:"edit_request_headers,omitempty" toml:"edit_request_headers" max:"64"`
 	EditResponse []HeaderEdit `json:"edit_response_headers,omitempty" toml:"edit_response_headers" max:"64"`
 
-	NoCompression bool          `json:"no_compression,omitempty"`
-	ServerTimeout time.Duration `json:"server_timeout,omitempty" toml:"server_timeout" min:"100ms" max:"24h"` // replaces the pool's; 0: it does not
-	ClientTimeout time.Duration `json:"client_timeout,omitempty" toml:"client_timeout" min:"100ms" max:"24h"` // replaces the frontend's; 0: it does not
+	NoCompression bool `json:"no_compression,omitempty"`
+	// ServerTimeout replaces the pool's timeout of that name, unless it is 0.
+	ServerTimeout time.Duration `json:"server_timeout,omitempty" toml:"server_timeout" min:"100ms" max:"24h"`
+	// ClientTimeout replaces the frontend's timeout of that name, unless it is 0.
+	ClientTimeout time.Duration `json:"client_timeout,omitempty" toml:"client_timeout" min:"100ms" max:"24h"`
 }
 
 // Required is how many backends of a pool must be up.
@@ -72,8 +80,10 @@ type Required struct {
 	Count int    `json:"count"`
 }
 
-// AppliesTo reports whether Pools admits the requests of a rule, or those without a rule if r is nil. pool is the
-// frontend's. A rule that splits is admitted if one of its pools is (but see [Filter.SkippedShares]); one that responds or redirects has no pool.
+// AppliesTo reports whether f.Pools lets the filter apply to the requests of rule r. A nil r stands for the requests
+// that fit no rule, and pool is the frontend's pool. For a rule that splits its requests, one listed pool is enough
+// (but see [Filter.SkippedShares]). A rule that responds or redirects has no pool, so it passes only if f.Pools is
+// empty.
 func (f *Filter) AppliesTo(r *Rule, pool string) bool {
 	switch {
 	case len(f.Pools) == 0:
@@ -95,7 +105,7 @@ type ForwardAuth struct {
 	Path    string        `json:"path"`              // may have a query
 	Headers []string      `json:"headers,omitempty"` // copied from the service's response to the request
 	Timeout time.Duration `json:"timeout"`
-	Host    string        `json:"host,omitempty"` // of the request to the service; empty: the client's
+	Host    string        `json:"host,omitempty"` // Host of the request to the service; empty: the client's Host
 }
 
 // HeaderEdit replaces the first match of Pattern in each line of a header.
@@ -113,7 +123,10 @@ func (f *Filter) Problems() []Problem {
 	c := &checker{r: &f.Rule}
 	c.conditions()
 	c.fields(reservedInFilters)
-	if f.Pool+f.Redirect+f.Body+f.ReplacePrefix+f.Rewrite+f.RewriteRegex != "" || f.Status != 0 || f.BodyLimit != 0 || len(f.Split) > 0 {
+	routes := f.Pool != "" || len(f.Split) > 0
+	responds := f.Redirect+f.Body != "" || f.Status != 0
+	rewrites := f.ReplacePrefix+f.Rewrite+f.RewriteRegex != ""
+	if routes || responds || rewrites || f.BodyLimit != 0 {
 		c.add("pool", 0, "use a rule", "a filter cannot route, respond, rewrite or limit the body")
 	}
 	for i, h := range f.SetRequest {
@@ -206,8 +219,9 @@ func (e HeaderEdit) Regexp() *regexp.Regexp { return regexp.MustCompile(e.Patter
 
 // protects reports whether the filter can refuse a request, or changes what the backend believes about it.
 func (f *Filter) protects() bool {
-	return f.Auth != "" || f.Rate != nil || f.KeyRate != nil || f.ForwardAuth != nil || f.HasCORS() || len(f.RemoveRequestRegex) > 0 ||
-		len(f.Allow)+len(f.Deny)+len(f.SetRequest)+len(f.AddRequest)+len(f.RemoveRequest)+len(f.EditRequest)+len(f.FormatRequest) > 0
+	changesRequest := len(f.RemoveRequestRegex) > 0 ||
+		len(f.SetRequest)+len(f.AddRequest)+len(f.RemoveRequest)+len(f.EditRequest)+len(f.FormatRequest) > 0
+	return f.guards() || f.HasCORS() || changesRequest
 }
 
 // effects is [Filter.Effects] without the conditions on the response.
@@ -263,15 +277,15 @@ func (f *Filter) effects() []string {
 type Filters struct {
 	rules      []rule
 	given      []Filter
-	guards     []*guard // one for each filter; nil unless it protects some paths
-	guarding   bool     // some are not nil
-	protective uint64
-	byPath     uint64
-	attached   uint64
+	guards     []*guard // one entry for each filter; nil unless the filter protects certain paths
+	guarding   bool     // at least one entry of guards is not nil
+	protective uint64   // bit i is set if filter i protects; see Filter.protects
+	byPath     uint64   // bit i is set if filter i has a condition on the path
+	attached   uint64   // bit i is set if filter i is Attached
 
-	signInRules []rule // the conditions that rules lack: see AfterSignIn
+	signInRules []rule // each filter's conditions on sign-in headers, which are left out of rules; see AfterSignIn
 	afterSignIn uint64
-	byPresence  uint64 // those of them that also fit a client that sends the headers
+	byPresence  uint64 // the filters that also fit a client that forges sign-in headers; see DeniesForPresence
 }
 
 // CompileFilters makes Filters. The error has all [Problem]s of all filters.
@@ -296,7 +310,7 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 		names := signInHeaders(filters, !f.ActsBeforeSignIn())
 		guard := siteWide.IsGuardFilter(&f)
 		if guard {
-			names = nil // none of its conditions waits for a service
+			names = nil // a guard against forgery looks at what the client sent, so it waits for no sign-in service
 		}
 		before, after := names.split(f.Rule)
 		t.rules, t.signInRules = append(t.rules, newRule(&before)), append(t.signInRules, newRule(&after))

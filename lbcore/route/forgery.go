@@ -6,12 +6,13 @@ import (
 	"slices"
 )
 
-// A refusal for the mere presence of a sign-in service's header may mean the users for whom the service sets it, or the
-// clients that forge it. Both are refused. The exception is a guard against forgery, which sees only what the client sent:
-// it is one if the first reading would certainly lock every user out of the whole site.
+// A rule or filter may refuse requests merely because they have a header that a sign-in service sets. Its author may
+// mean the users for whom the service sets the header, or the clients that forge it, so both are refused. There is one
+// exception. If refusing the users would certainly lock every user out of the whole site, only the forgers can be
+// meant. Such a rule or filter is a "guard against forgery", and sees only the headers that the client sent.
 
-// userHeaders are those that sign-in services are known to set for every user. The form of a name proves nothing, as
-// X-Blocked-User shows.
+// userHeaders are the headers that sign-in services are known to set for every user. They are listed one by one because
+// a pattern would be wrong: X-Blocked-User also ends in "User", but is not set for every user.
 var userHeaders = IdentityHeaders{
 	"Remote-User", "X-Remote-User", "X-User", "X-Auth-User", "X-Auth-Request-User", "X-Forwarded-User",
 	"X-Authentik-Username", "X-Vouch-User", "X-WebAuth-User",
@@ -20,8 +21,8 @@ var userHeaders = IdentityHeaders{
 // wildcardRegex matches the usual ways to write "any value" as a regular expression.
 var wildcardRegex = regexp.MustCompile(`^\^?(\.|\.[*+]\$?)?$`)
 
-// TestedForPresence returns those of the headers that r reads, if it asks only whether they are there. If it compares a
-// value or negates one of them, the result is empty.
+// TestedForPresence returns the headers in names on which r has conditions, provided that these conditions only test
+// for presence. The result is empty if r compares the value of such a header, or has a negated condition on one.
 func (names IdentityHeaders) TestedForPresence(r *Rule) (tested []string) {
 	_, on := names.split(*r)
 	if len(on.NotHeaders) > 0 {
@@ -42,7 +43,7 @@ func (names IdentityHeaders) TestedForPresence(r *Rule) (tested []string) {
 	return tested
 }
 
-// fitsAll reports whether r would fit every request, but for its conditions on these headers.
+// fitsAll reports whether r would fit every request if its conditions on the headers in names were removed.
 func (names IdentityHeaders) fitsAll(r Rule) bool {
 	r, _ = names.split(r)
 	anyPath := slices.Contains(r.Prefixes, "/") || len(r.Paths)+len(r.Prefixes)+len(r.Regex) == 0
@@ -51,7 +52,8 @@ func (names IdentityHeaders) fitsAll(r Rule) bool {
 	return anyPath && others == 0 && !r.Negates() && !r.needsCertificate()
 }
 
-// fitEveryUser reports whether r has conditions on these headers, and each request of each user would fit it.
+// fitEveryUser reports whether r has conditions on the headers in names, and would fit every request of every signed-in
+// user.
 func (names IdentityHeaders) fitEveryUser(r *Rule) bool {
 	tested := names.TestedForPresence(r)
 	known := every(tested, func(name string) bool { return userHeaders.Contains([]byte(name)) })
@@ -68,16 +70,19 @@ func SiteWideHeadersOf(filters []Filter) IdentityHeaders {
 	}))
 }
 
-// IsGuardRule reports whether r refuses only the clients that send one of these headers, if it is the first rule.
+// IsGuardRule reports whether r, if it is the first rule, is a guard against forgery: it refuses only the clients that
+// send one of the headers in names themselves.
 func (names IdentityHeaders) IsGuardRule(r *Rule) bool { return r.refuses() && names.fitEveryUser(r) }
 
-// IsGuardFilter reports whether f refuses only those clients. The names are those of [SiteWideHeadersOf].
+// IsGuardFilter reports whether f is a guard against forgery: it refuses only the clients that send one of the headers
+// in names themselves. names must come from [SiteWideHeadersOf].
 func (names IdentityHeaders) IsGuardFilter(f *Filter) bool {
 	everywhere := len(f.Pools) == 0 && slices.Contains(f.Deny, netip.PrefixFrom(netip.IPv4Unspecified(), 0))
 	return everywhere && names.DeniesForPresence(f) && names.fitEveryUser(&f.Rule)
 }
 
-// DeniesForPresence reports whether f denies all addresses of a family for the mere presence of these headers.
+// DeniesForPresence reports whether f denies all IPv4 or all IPv6 clients whose requests have headers in names,
+// whatever the values of those headers.
 func (names IdentityHeaders) DeniesForPresence(f *Filter) bool {
 	if f.ActsBeforeSignIn() || f.ReadsUser() {
 		return false
@@ -88,7 +93,8 @@ func (names IdentityHeaders) DeniesForPresence(f *Filter) bool {
 
 func (r *Rule) refuses() bool { return r.Status >= 400 }
 
-// fields returns the header lines that the rule's conditions see. A client gains nothing by forging its way into a refusal.
+// fields returns the header lines that the rule's conditions see. A rule that refuses requests also sees forged
+// headers. That is safe, because a client gains nothing by getting itself refused.
 func (c *rule) fields(r *Request) Fields {
 	if c.refusal && r.SentFields != nil {
 		return r.SentFields

@@ -9,16 +9,18 @@ import (
 	"strings"
 )
 
-// This file extends a protection to the other paths that reach the same page of an app: its other spellings, and those
-// that a rule rewrites. Routing and exceptions stay exact.
+// A protection is a rule or filter that keeps requests from the backends, for example by a refusal, a password or a
+// rate limit. This file extends the protection of a path to the other paths that reach the same page of an app: its
+// other spellings (see spelling.go), and the paths that a rule rewrites to it. Routing and negated conditions still
+// compare paths exactly.
 
 // noRule is the index that stands for the requests that fit no rule.
 const noRule = -1
 
 // A guard is a rule or filter that protects some paths.
 type guard struct {
-	index     int  // of the rule or filter
-	spellings      // of its conditions on the path that are not negated
+	index     int  // position of the rule or filter in its list
+	spellings      // its non-negated conditions on the path, widened to all spellings
 	others    rule // all its other conditions
 }
 
@@ -32,8 +34,8 @@ func (g *guard) fits(r *Request, host, path, folded []byte) bool {
 	return g.others.mismatch(r, host, path) == matches && g.coversPath(path, folded)
 }
 
-// readings yields a path as it is written and in each other way that a server may read it, each also after foldCase. It
-// leaves s.literal alone, which AppendPath needs.
+// readings yields a path as it is written, and in each other way that a server may read it. The second value is the
+// same reading after foldCase. readings does not change s.literal, which AppendPath still needs.
 func (s *Scratch) readings(path []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(path, folded []byte) bool) {
 		var odd ambiguity
@@ -52,7 +54,8 @@ func (s *Scratch) readings(path []byte) iter.Seq2[[]byte, []byte] {
 
 // guards reports whether the rule keeps some requests from the backends.
 func (r *Rule) guards() bool {
-	return r.refuses() || r.turnsAway() || r.forwards() && (r.Auth != "" || r.Rate != nil || r.BodyLimit > 0 || len(r.Filters) > 0)
+	restricts := r.Auth != "" || r.Rate != nil || r.BodyLimit > 0 || len(r.Filters) > 0
+	return r.refuses() || r.turnsAway() || r.forwards() && restricts
 }
 
 // turnsAway reports whether the rule redirects clients because of who they are, for example to a page for signing in. Any
@@ -64,7 +67,8 @@ func (r *Rule) turnsAway() bool {
 
 var schemeAndHost = regexp.MustCompile(`^https?://(\{host\}|\{authority\}|[^/{?])*`)
 
-// redirectsToSpelling reports whether the rule redirects to another spelling of its own paths. As a guard, it would loop.
+// redirectsToSpelling reports whether the rule redirects to another spelling of its own paths. Such a rule must not
+// become a guard: it would then also fit its own target, and redirect the client in a loop.
 func (c *rule) redirectsToSpelling(g *guard) bool {
 	target := schemeAndHost.ReplaceAllString(c.Redirect, "")
 	target, _, _ = strings.Cut(strings.ReplaceAll(target, "{query}", ""), "?")
@@ -79,15 +83,17 @@ func (f *Filter) guards() bool {
 	return f.Auth != "" || f.ForwardAuth != nil || f.Rate != nil || f.KeyRate != nil || len(f.Allow)+len(f.Deny) > 0
 }
 
-// newGap describes the paths that a rule leaves to later ones by its negated conditions. If a later rule protects them,
-// the earlier one must not take their other spellings past it.
+// newGap returns the gap of a rule: the paths that the rule's negated conditions exclude, and so leave to later rules.
+// If a later rule protects those paths, this rule must not forward their other spellings, which would bypass the
+// protection.
 func newGap(c rule, index int) guard {
 	g := newGuard(newRule(&Rule{Paths: c.NotPaths, Prefixes: c.NotPrefixes, Regex: c.NotRegex}), index)
 	g.others = *c.withoutPaths()
 	return g
 }
 
-// findGuards fills t.guards and t.gaps. With raw paths there are none, since rules then compare byte for byte.
+// findGuards fills t.guards and t.gaps. Both stay empty if the table uses raw paths, since its rules then compare paths
+// byte for byte.
 func (t *Table) findGuards() {
 	if t.raw {
 		return
@@ -96,7 +102,7 @@ func (t *Table) findGuards() {
 	var gaps []guard
 	for i, c := range t.rules {
 		if c.guards() {
-			t.gaps = gaps // those after the last protection do not matter
+			t.gaps = gaps // only the gaps before the last protecting rule matter
 		}
 		if c.guards() && c.byPath {
 			if g := newGuard(c, i); !c.redirectsToSpelling(&g) {
@@ -133,13 +139,14 @@ func (t *Table) pool() string {
 // HasGuards reports whether [Table.Protect] can find anything.
 func (t *Table) HasGuards() bool { return len(t.guards)+len(t.gaps) > 0 }
 
-// Protect finds the rules that protect the request although it does not follow them: they fit its path in other letter
-// case or with another final slash, or fit the path that its own rule rewrites it to. i is the result of the last Match
-// with s.
+// Protect finds the rules whose protection applies to the request although Match did not choose them. Such a rule fits
+// the request's path in other letter case, or with a final slash added or removed, or fits the path to which rule i
+// rewrites the request. i is the result of the last Match with s.
 //
-// If one of these rules refuses or redirects, the request follows it instead of rule i. It follows no rule if the
-// frontend has no pool and no rule takes the path in its other spelling. Otherwise follows is i, and the request must also
-// meet Auth, Rate, BodyLimit and Filters of the rules in also. Protect allocates only if it finds such rules.
+// If one of these rules refuses or redirects, follows is that rule, and it replaces rule i. follows is -1 if the
+// frontend has no pool and no rule takes the path in its other spelling. Otherwise follows is i, and the request must
+// also meet Auth, Rate, BodyLimit and Filters of the rules listed in also. Protect allocates only if it finds such
+// rules.
 func (t *Table) Protect(i int, r *Request, s *Scratch) (follows int, also []int) {
 	if !t.HasGuards() || len(r.Path) == 0 || r.Path[0] != '/' || i >= 0 && !t.rules[i].forwards() {
 		return i, nil
@@ -169,9 +176,10 @@ func (t *Table) Protect(i int, r *Request, s *Scratch) (follows int, also []int)
 	return i, slices.Compact(also)
 }
 
-// eachProtection calls found with each rule but own that protects one reading of a path, and with the guard or gap that names
-// the path. A rule that forwards exactly this path is an exception to the guards after it. routed says that Match has
-// seen this very path, and that it is in lower case and has no final slash.
+// eachProtection calls found for each rule that protects one reading of a path, except for own, the rule that the
+// request matched. found also gets the guard or gap that covers the path. If a rule forwards exactly this path, the
+// guards after that rule do not apply. routed says that Match has already seen this very path, and that the path is in
+// lower case and has no final slash.
 func (t *Table) eachProtection(r *Request, host, path, folded []byte, own int, routed bool, found func(rule int, by *guard)) {
 	var gap *guard
 	for k := range t.gaps {
@@ -180,7 +188,9 @@ func (t *Table) eachProtection(r *Request, host, path, folded []byte, own int, r
 			break
 		}
 	}
-	if gap != nil { // it may leave the path to whatever protects all remaining requests
+	// The path lies in a gap, so it may fall through to a later rule that protects all paths, or to the refusal of
+	// requests that fit no rule.
+	if gap != nil {
 		switch k := t.firstBesideGaps(r, host, path, folded); {
 		case k == own:
 		case k > gap.index && t.rules[k].guards() && !t.rules[k].byPath,
@@ -189,7 +199,8 @@ func (t *Table) eachProtection(r *Request, host, path, folded []byte, own int, r
 		}
 	}
 	try := func(g *guard) {
-		if g.index == own || routed && g.plain && gap == nil || !g.fits(r, host, path, folded) {
+		decidedByMatch := routed && g.plain && gap == nil
+		if g.index == own || decidedByMatch || !g.fits(r, host, path, folded) {
 			return
 		}
 		if first := t.firstBesideGaps(r, host, path, folded); first < 0 || g.index <= first || !t.rules[first].forwards() {
@@ -209,7 +220,8 @@ func (t *Table) eachProtection(r *Request, host, path, folded []byte, own int, r
 	})
 }
 
-// firstBesideGaps is [Table.first], but passes over the rules that exclude another spelling of the path.
+// firstBesideGaps is like [Table.first], but skips each rule whose gap covers the path, that is, whose negated
+// conditions exclude another spelling of it.
 func (t *Table) firstBesideGaps(r *Request, host, path, folded []byte) int {
 	for k := t.first(r, host, path); k >= 0 && k < len(t.rules); k++ {
 		excludes := func(g guard) bool { return g.index == k && g.coversPath(path, folded) }
@@ -220,7 +232,8 @@ func (t *Table) firstBesideGaps(r *Request, host, path, folded []byte) int {
 	return -1
 }
 
-// sharePool reports whether two rules that forward can reach the same pool. A path means something else in another one.
+// sharePool reports whether two forwarding rules can send requests to the same pool. This matters because the same path
+// names a different page in a different pool.
 func (t *Table) sharePool(a, b *rule) bool {
 	pool := t.pool()
 	if len(a.Split) == 0 {

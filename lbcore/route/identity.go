@@ -65,13 +65,13 @@ func IdentityHeadersOf(filters []Filter) (names IdentityHeaders) {
 	return names
 }
 
-// Contains reports whether an app could take name for one of the headers.
+// Contains reports whether an app could mistake the header called name for one of the headers in names.
 func (names IdentityHeaders) Contains(name []byte) bool {
 	return slices.ContainsFunc(names, func(s string) bool { return SameVariable(name, s) })
 }
 
-// SameVariable reports whether two names of headers may become the same variable of an app. Case does not count, and
-// some servers turn all punctuation into "_".
+// SameVariable reports whether two header names may become the same variable in an app, as in CGI's HTTP_X_USER. Case
+// does not count, and some servers turn all punctuation into "_".
 func SameVariable(a []byte, b string) bool {
 	if len(a) != len(b) {
 		return false
@@ -84,7 +84,8 @@ func SameVariable(a []byte, b string) bool {
 	return true
 }
 
-// ReadBy returns one of the headers that a condition of r or a placeholder in formats reads, or "".
+// ReadBy returns the first header in names that is read by a condition of r or by a placeholder in formats. It returns
+// "" if there is no such header.
 func (names IdentityHeaders) ReadBy(r *Rule, formats ...[2]string) string {
 	read := slices.Concat(r.Headers, r.HeaderRegex, r.NotHeaders)
 	for _, h := range formats {

@@ -10,19 +10,19 @@ import (
 // of the rules.
 type index struct {
 	hosts    map[string][]int32 // exact names
-	domains  map[string][]int32 // what follows the first label of a wildcard, with its dot
+	domains  map[string][]int32 // wildcard hosts, by what follows the "*", such as ".example.com"
 	paths    map[string][]int32
 	prefixes map[string][]int32
-	begins   map[string][]int32 // beginnings of paths, wherever the next slash is
+	begins   map[string][]int32 // like prefixes, but they need not end at a slash; see rule.begins
 	rest     []int32
 
-	prefixLengths, beginLengths []int // each once, in order
+	prefixLengths, beginLengths []int // the distinct key lengths of prefixes and begins, in ascending order
 }
 
 // fewRules is the number of rules up to which all are tried in turn, since that is faster than the index.
 const fewRules = 16
 
-// newIndex makes the index of a table's rules. It returns nil if there are few.
+// newIndex makes the index of a table's rules. It returns nil if there are no more than fewRules.
 func newIndex(rules []rule) *index {
 	if len(rules) <= fewRules {
 		return nil
@@ -98,8 +98,8 @@ func put(m map[string][]int32, key []byte, n int32) {
 	}
 }
 
-// sharedHost looks at the rule's hosts, and returns how many rules the busiest of them has. It returns 0 if the
-// rule cannot be found by host.
+// sharedHost returns the largest number of rules that are listed under any one of r's hosts. It returns 0 if r cannot
+// be looked up by host.
 func (x *index) sharedHost(r *rule) (most int) {
 	if r.hostRegex != nil {
 		return 0

@@ -16,7 +16,7 @@ const (
 // Bounds of Filter.KeyRate, where they differ from those of any Rate.
 const (
 	MaxKeyPer  = 24 * time.Hour
-	maxKeyFill = 366 * 24 * time.Hour // until a whole burst is back
+	maxKeyFill = 366 * 24 * time.Hour // the longest that refilling a whole burst may take
 )
 
 // RateKey splits KeyRateBy into its kind, and the name of the header or cookie.
@@ -35,7 +35,8 @@ func (c *checker) keyRate(f *Filter) {
 	case f.KeyRateBy == "":
 		c.add("key_rate", 0, forms, "the filter does not say what the key is")
 	case f.KeyRateBy != KeyUser && (kind != KeyHeader && kind != KeyCookie || !isToken(name)):
-		c.add("key_rate_by", 0, forms, "this is neither a header, a cookie nor the user") // the text may hold a key
+		// The message does not quote the value, which may contain a secret API key.
+		c.add("key_rate_by", 0, forms, "this is neither a header, a cookie nor the user")
 	case r.problem(MaxKeyPer) != "":
 		c.add("key_rate", 0, `for example "1000/h" or "10000/d burst 500"`, "%s", r.problem(MaxKeyPer))
 	case float64(r.Per)/float64(r.Count)*float64(r.Burst) > float64(maxKeyFill):

@@ -32,28 +32,29 @@ func trieOf(list []netip.Prefix) *bart.Lite {
 	return trie
 }
 
-// Empty reports whether it holds nothing.
+// Empty reports whether the set has no networks.
 func (n Networks) Empty() bool { return n.trie == nil }
 
-// Contains reports whether the address is in one of the networks. An IPv4 address may have the form of IPv6.
+// Contains reports whether the address is in one of the networks. An IPv4-mapped IPv6 address counts as IPv4.
 func (n Networks) Contains(a netip.Addr) bool {
 	return n.trie != nil && a.IsValid() && n.trie.Contains(a.Unmap().WithZone(""))
 }
 
-// sharesSource reports whether an address is in the sources of both rules. If two networks overlap, one has the first address
-// of the other.
+// sharesSource reports whether some address is in the sources of both rules. Testing the first address of each network
+// is enough: if two networks overlap, one of them contains the first address of the other.
 func (c *rule) sharesSource(o *rule) bool {
 	return slices.ContainsFunc(c.Sources, o.sources.hasStart) || slices.ContainsFunc(o.Sources, c.sources.hasStart)
 }
 
-// coversSources reports whether each source of o lies in one of c. The first test mostly saves building the trie.
+// coversSources reports whether each source network of o lies within a source network of c. The first test is only a
+// shortcut, which usually avoids building the trie.
 func (c *rule) coversSources(o *rule) bool {
 	return every(o.Sources, c.sources.hasStart) && every(o.Sources, trieOf(c.Sources).LookupPrefix)
 }
 
 func (n Networks) hasStart(p netip.Prefix) bool { return n.Contains(p.Addr()) }
 
-// BadNetwork says why p is no network. It returns "" if it is one.
+// BadNetwork says why p is not a valid network. It returns "" if p is valid.
 func BadNetwork(p netip.Prefix) string {
 	if !p.IsValid() || p.Addr().Is4In6() || p != p.Masked() {
 		return fmt.Sprintf("%v is not a network", p)

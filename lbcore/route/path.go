@@ -12,16 +12,17 @@ type ambiguity uint8
 const (
 	oddSlash  ambiguity = 1 << iota // "%2F" or "\"
 	oddDouble                       // "%25" before two hexadecimal digits
-	oddEarly                        // ";" with one of the two above: what follows is dropped before they are decoded
+	oddEarly                        // ";" together with oddSlash or oddDouble: the server drops parameters before it decodes
 	oddParam                        // ";"
 	oddMerge                        // "//"
 	ambiguities
 )
 
-// literal appends the path with every escape decoded except %2F and %25, and says what is odd about it. Text
-// that is not a valid escape stays as it is. dots says that a segment may be "." or "..".
+// literal appends the path in its literal form, which rules compare: every escape is decoded except %2F and %25. Text
+// that is not a valid escape stays as it is. odd has the ambiguities of the path, and dots says that a segment may be
+// "." or "..".
 func literal(dst, path []byte) (out []byte, odd ambiguity, dots bool) {
-	start := true // of a segment
+	start := true // i is at the start of a segment
 	for i := 0; i < len(path); {
 		c, n := unescape(path[i:])
 		kept := n == 3 && (c == '/' || c == '%')
@@ -51,7 +52,7 @@ func literal(dst, path []byte) (out []byte, odd ambiguity, dots bool) {
 		i += n
 	}
 	if odd&oddDouble != 0 {
-		odd |= oddSlash | oddParam // it may decode to these
+		odd |= oddSlash | oddParam // a second decoding may produce a slash or a ";"
 	}
 	if odd&oddParam != 0 && odd&oddSlash != 0 {
 		odd |= oddEarly
@@ -142,7 +143,8 @@ func unhex(c byte) byte {
 	}
 }
 
-// interpret appends a literal path in the way a server with the ambiguities in how would read it. tmp is scratch.
+// interpret appends a literal path as a server would read it that applies the transformations selected by how. tmp is a
+// scratch buffer, which is returned for reuse.
 func interpret(dst, tmp, path []byte, how ambiguity) (out, scratch []byte) {
 	dst = append(dst, path...)
 	if how&oddEarly != 0 {
@@ -312,7 +314,7 @@ func oneSlash(b []byte, from int) []byte {
 	return append(b[:from], b[n:]...)
 }
 
-// appendEscaped appends a literal path as it is sent (RFC 3986, 3.3).
+// appendEscaped appends a literal path with the escapes that it needs in a request (RFC 3986, 3.3).
 func appendEscaped(dst, path []byte) []byte {
 	const hex = "0123456789ABCDEF"
 	for i, c := range path {
@@ -373,7 +375,7 @@ func (t *Table) AppendLocation(dst []byte, i int, r *Request, s *Scratch) (out [
 // placeholders may stand in the target of a redirect; {authority} is the host with the port that the client named.
 var placeholders = []string{"{host}", "{authority}", "{path}", "{query}"}
 
-// cutPlaceholder cuts a target at its first word in braces.
+// cutPlaceholder splits a redirect target at its first placeholder, which it returns as word.
 func cutPlaceholder(target string) (text, word, rest string) {
 	at, found := len(target), ""
 	for _, w := range placeholders {
@@ -392,7 +394,10 @@ func badTarget(target string) (msg, remedy string) {
 		plain = strings.ReplaceAll(plain, w, "")
 	}
 	scheme, rest, _ := strings.Cut(target, "://")
-	whole := (scheme == "https" || scheme == "http") && rest != "" && (strings.HasPrefix(rest, "{host}") || strings.HasPrefix(rest, "{authority}") || !strings.ContainsAny(rest[:1], `/{?#\`))
+	hasHost := rest != "" &&
+		(strings.HasPrefix(rest, "{host}") || strings.HasPrefix(rest, "{authority}") || !strings.ContainsAny(rest[:1], `/{?#\`))
+	whole := (scheme == "https" || scheme == "http") && hasHost
+	mayNameHost := strings.HasPrefix(target, "//") || strings.HasPrefix(target, "/{") || strings.HasPrefix(target, `/\`)
 	switch {
 	case !visible([]byte(target)):
 		return fmt.Sprintf("%q contains characters other than visible ASCII", target), "escape it as in %20"
@@ -400,7 +405,7 @@ func badTarget(target string) (msg, remedy string) {
 		return fmt.Sprintf("%q contains an unknown placeholder", target), "known here: " + strings.Join(placeholders, ", ")
 	case whole:
 	case strings.HasPrefix(target, "{path}"):
-	case strings.HasPrefix(target, "/") && !strings.HasPrefix(target, "//") && !strings.HasPrefix(target, "/{") && !strings.HasPrefix(target, `/\`):
+	case strings.HasPrefix(target, "/") && !mayNameHost:
 	default:
 		return fmt.Sprintf("%q is not a redirect target: it must begin with http:// or https:// and a host, or with a path", target), example
 	}

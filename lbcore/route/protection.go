@@ -7,15 +7,16 @@ import (
 	"strings"
 )
 
-// CompileFor is [Compile] for a frontend whose own pool is pool ("": it has none). The table refuses a path whose
-// readings match different rules only if these protect it differently. Otherwise the path counts as it is written.
+// CompileFor is [Compile] for a frontend with the given default pool, which is "" if the frontend has none. If the
+// readings of a path match different rules, the table refuses the path only if those rules protect it differently.
+// Otherwise the request follows the rule that matches the path as it is written.
 func CompileFor(rules []Rule, pool string) (*Table, error) {
 	return CompileFrontend(rules, pool, false)
 }
 
 // CompileFrontend is [CompileFor], unless raw is true. Then the table compares and rewrites paths byte for byte as they
-// are written, and refuses none. Such rules can choose a pool, but cannot protect a path: a server takes other
-// spellings for the same one.
+// are written, and refuses no path. Its rules can choose a pool, but cannot protect a path, because a client can reach
+// the same page with another spelling.
 func CompileFrontend(rules []Rule, pool string, raw bool) (*Table, error) {
 	return newTable(rules, raw, &rule{Rule: &Rule{Pool: pool}})
 }
@@ -38,11 +39,10 @@ func (t *Table) interchangeable(i, k int) bool {
 		return r.Status == 0 && r.Redirect == "" && (pool != "" || len(r.Split) > 0)
 	}
 	switch {
-	case !forwards(a, poolA) || !forwards(b, poolB), a.Rate != nil || b.Rate != nil, a.Auth != b.Auth, a.BodyLimit != b.BodyLimit,
-		!slices.Equal(a.Filters, b.Filters), !slices.Equal(a.URLRedirects, b.URLRedirects),
-		!slices.Equal(a.SetRequest, b.SetRequest), !slices.Equal(a.AddRequest, b.AddRequest), !slices.Equal(a.RemoveRequest, b.RemoveRequest):
+	case !forwards(a, poolA) || !forwards(b, poolB), !a.protectsLike(b):
 		return false
-	case len(a.Split)+len(b.Split) > 0 || poolA == poolB: // a rewrite may confine requests to a part of the pool's paths
+	// The rules may share a pool. A rewrite may be there to confine requests to a part of that pool's paths.
+	case len(a.Split)+len(b.Split) > 0 || poolA == poolB:
 		if a.ReplacePrefix+a.Rewrite+b.ReplacePrefix+b.Rewrite != "" {
 			return false
 		}
@@ -50,16 +50,25 @@ func (t *Table) interchangeable(i, k int) bool {
 			return true
 		}
 	}
-	return !a.readsPath() // otherwise the rule may expose only some paths of its pool
+	return !a.readsPath() // a rule with conditions on the path may be meant to expose only some paths of its pool
 }
 
-// Hidden says that a rule takes requests from a later one, whose protection they then do not meet.
+// protectsLike reports whether two rules check and change a request in the same way, apart from its path and its pool.
+// It is false if either rule has a rate limit, because each rule counts its own requests.
+func (c *rule) protectsLike(o *rule) bool {
+	return c.Rate == nil && o.Rate == nil && c.Auth == o.Auth && c.BodyLimit == o.BodyLimit &&
+		slices.Equal(c.Filters, o.Filters) && slices.Equal(c.URLRedirects, o.URLRedirects) &&
+		slices.Equal(c.SetRequest, o.SetRequest) && slices.Equal(c.AddRequest, o.AddRequest) &&
+		slices.Equal(c.RemoveRequest, o.RemoveRequest)
+}
+
+// Hidden says that an earlier rule takes requests from a later rule, so that they bypass the later rule's protection.
 type Hidden struct {
 	By, Rule int    // indexes of the earlier and the later rule
 	What     string // "password", "limit" or "refusal"
 }
 
-// lacks returns the protection of a later rule that r does not have, or "".
+// lacks returns the kind of protection that the later rule has and r does not, as in Hidden.What, or "".
 func (r *Rule) lacks(later *Rule) string {
 	switch {
 	case r.Status != 0 || r.Redirect != "": // no backend gets the request
@@ -77,9 +86,9 @@ func (r *Rule) lacks(later *Rule) string {
 // maxHidden bounds the result of Table.Hidden.
 const maxHidden = 20
 
-// Hidden returns the rules whose protection an earlier rule may hide, each with the first such rule. A rule that
-// lies wholly within a later refusal is an exception to it, and is not reported. Two regular expressions are
-// taken to overlap.
+// Hidden returns the rules whose protection an earlier rule may hide, each with the first such earlier rule. If all
+// requests of the earlier rule also fit a later refusal, the earlier rule is taken as a deliberate exception and is not
+// reported. Any two regular expressions are assumed to overlap.
 func (t *Table) Hidden() (all []Hidden) {
 	for k := range t.rules {
 		later := &t.rules[k]
@@ -99,8 +108,8 @@ func (t *Table) Hidden() (all []Hidden) {
 	return all
 }
 
-// HiddenFor returns the later rules that the request fits as well as its own rule i, and whose protection it does
-// not meet.
+// HiddenFor returns the protections that a request bypasses by matching rule i: the later rules that also fit the
+// request, and have a protection that rule i lacks.
 func (t *Table) HiddenFor(r *Request, i int) (all []Hidden) {
 	var path []byte
 	if bytes.HasPrefix(r.Path, []byte("/")) {
@@ -129,13 +138,18 @@ func (c *rule) overlaps(o *rule) bool {
 		return slices.ContainsFunc(a.except, func(e rule) bool { return e.covers(b) })
 	}
 	switch {
-	case c.byHost && o.byHost && !c.sharesHost(o) && !o.sharesHost(c),
+	case c.hasOtherHostsThan(o),
 		c.byPath && o.byPath && !c.sharesPath(o) && !o.sharesPath(c),
 		len(c.Methods) > 0 && len(o.Methods) > 0 && !slices.ContainsFunc(c.Methods, func(m string) bool { return slices.Contains(o.Methods, m) }),
 		len(c.Sources) > 0 && len(o.Sources) > 0 && !c.sharesSource(o):
 		return false
 	}
 	return !excludes(c, o) && !excludes(o, c)
+}
+
+// hasOtherHostsThan reports whether both rules have conditions on the host, and no host can fit both.
+func (c *rule) hasOtherHostsThan(o *rule) bool {
+	return c.byHost && o.byHost && !c.sharesHost(o) && !o.sharesHost(c)
 }
 
 // sharesHost reports whether one of c's hosts may fit o.
@@ -187,10 +201,14 @@ func (c *rule) covers(o *rule) bool {
 	hosts := !c.byHost || o.byHost && (o.HostRegex == "" || o.HostRegex == c.HostRegex) && every(o.hosts, c.coversHost)
 	paths := !c.byPath || o.byPath && every(o.paths, c.matchesPath) && every(o.prefixes, below) &&
 		(o.Regex == c.Regex || o.regex == nil && every(o.begins, below))
-	return hosts && paths && len(c.except) == 0 && !c.byCertificate &&
-		(len(c.Methods) == 0 || len(o.Methods) > 0 && subset(o.Methods, c.Methods)) &&
+	return hosts && paths && len(c.except) == 0 && !c.byCertificate && c.coversMethods(o) &&
 		subset(c.Headers, o.Headers) && subset(c.HeaderRegex, o.HeaderRegex) && subset(c.QueryRegex, o.QueryRegex) &&
 		(len(c.Sources) == 0 || len(o.Sources) > 0 && c.coversSources(o))
+}
+
+// coversMethods reports whether c's list of methods allows every method that o's list allows. An empty list allows all.
+func (c *rule) coversMethods(o *rule) bool {
+	return len(c.Methods) == 0 || len(o.Methods) > 0 && subset(o.Methods, c.Methods)
 }
 
 func every[T any](list []T, is func(T) bool) bool {

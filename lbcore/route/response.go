@@ -21,7 +21,8 @@ func (f *Filter) ResponseCondition() ResponseCondition {
 	return ResponseCondition{f.ResponseStatus, newRule(f.responseRule()).headers, newRule(&Rule{Headers: f.NotResponseHeaders}).headers}
 }
 
-// responseRule returns the conditions on the response's headers as a rule would have them for a request.
+// responseRule returns the filter's conditions on response headers as a Rule, so that the code for request headers can
+// validate and compile them.
 func (f *Filter) responseRule() *Rule {
 	return &Rule{Headers: f.ResponseHeaders, HeaderRegex: f.ResponseHeaderRegex, NotHeaders: f.NotResponseHeaders}
 }
@@ -90,7 +91,8 @@ func (f *Filter) responseConditions() (all []describedCondition) {
 	return all
 }
 
-// Effects says in a few words each what the filter does. It leaves out the values of headers, which may be secrets.
+// Effects describes each thing that the filter does in a few words. It leaves out the values of headers, which may be
+// secrets.
 func (f *Filter) Effects() []string {
 	all, joint := f.effects(), " if the response "
 	for _, c := range f.responseConditions() {

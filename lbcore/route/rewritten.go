@@ -12,15 +12,17 @@ import (
 	"sync"
 )
 
-// This file decides which protections look at the path to which a rule rewrites a request. Only the configuration decides
-// that, so a client cannot choose a path or a header that exempts it.
+// This file decides which protections apply to the path to which a rule rewrites a request. The decision depends only
+// on the configuration, so a client cannot escape a protection by its choice of path or headers.
 
-// A sample stands for many paths that a rule fits or makes.
+// A sample is an example path, which represents the many paths that a rule fits or produces. folded is the path after
+// foldCase.
 type sample struct{ path, folded []byte }
 
 func newSample(path string) sample { return sample{[]byte(path), foldCase(nil, []byte(path))} }
 
-// fillers stand for the text that a client can choose. What fits all of them is taken to fit any text.
+// fillers represent the part of a path that a client can choose. A condition that fits all of them is assumed to fit
+// any text.
 var fillers = []string{"a", "Z", "0", "\x00", "a/a"}
 
 // samplePaths returns samples for each item of the rule's conditions on the path.
@@ -89,7 +91,7 @@ func (c *rule) exceptsPath(s sample) bool {
 	return slices.ContainsFunc(c.except, func(e rule) bool { return e.matchesPath(s.path) })
 }
 
-// fitsPath reports whether the conditions on the path, negated or not, let the sample fit.
+// fitsPath reports whether the sample meets all of the rule's conditions on the path, including the negated ones.
 func (c *rule) fitsPath(s sample) bool {
 	return (!c.byPath || c.matchesPath(s.path)) && !c.exceptsPath(s)
 }
@@ -102,18 +104,19 @@ func (c *rule) withoutPaths() *rule {
 	return &rest
 }
 
-// isNamedBy reports whether a guard names all paths of the rule, as protected or as excepted. Then the file has said what
-// holds for the rule's requests, and their rewritten path does not count.
+// isNamedBy reports whether guard g names all the original paths of the rule, either as protected or as exceptions. The
+// configuration then says explicitly how g treats the rule's requests, so g ignores their rewritten paths.
 func (w rewriter) isNamedBy(g *guard) bool {
 	return every(w.before, func(s sample) bool { return g.coversSample(s) || g.others.exceptsPath(s) })
 }
 
-// leadsInto reports whether the rule's fixed text puts all its requests under a guard, whatever the client asks for.
+// leadsInto reports whether every path that the rule produces is covered by guard g, whatever the client asks for.
 func (w rewriter) leadsInto(g *guard) bool { return every(w.after, g.coversSample) }
 
-// leadsAbove reports whether the rule's fixed text names a folder of g in which some paths of c lie, so that a client can
-// choose these. The root does not count, since the paths of every rule lie in it. Nor does a file, such as a front
-// controller, if g names files of its kind wherever they are.
+// leadsAbove reports whether a client can reach some paths of rule c through the rewrite. That is so if the fixed start
+// of the rewritten path is a folder under guard g that contains paths of c, and the client chooses the rest. The root
+// folder does not count, since it contains the paths of every rule. A file, such as a front controller (/index.php),
+// does not count either if g has an expression that is not anchored to a folder, such as `\.php$`.
 func (w rewriter) leadsAbove(g *guard, c rule) bool {
 	folder, chosen := strings.TrimSuffix(w.ReplacePrefix, "/")+"/", true
 	if w.rewrite != nil {
@@ -131,7 +134,7 @@ func (w rewriter) leadsOnlyInto(g *guard) bool {
 	return w.leadsInto(g) && !slices.ContainsFunc(g.others.except, func(e rule) bool { return w.leadsAbove(g, e) })
 }
 
-// siteWith returns a rule for the hosts of w, or for those of the guard if w has none.
+// siteWith returns a rule whose only condition is the hosts of w, or the hosts of the guard if w has no such condition.
 func (w rewriter) siteWith(g *guard) *rule {
 	c := w.rule
 	if !c.byHost {
@@ -140,17 +143,19 @@ func (w rewriter) siteWith(g *guard) *rule {
 	return &rule{Rule: &Rule{HostRegex: c.HostRegex}, byHost: c.byHost, hosts: c.hosts, hostRegex: c.hostRegex}
 }
 
-// meetsWhole reports whether the guard asks nothing about the client, so that it fits all requests of the rule to its site.
+// meetsWhole reports whether guard g, apart from its conditions on the path, fits every request to the hosts from
+// siteWith. So g has no condition that only some clients meet.
 func (w rewriter) meetsWhole(g *guard) bool { return g.others.withoutPaths().shadows(w.siteWith(g)) }
 
-// leadsToPoolOf reports whether the paths of a guard, asked for directly, may reach a pool of w. In another pool, they
-// name other pages. It is also true if they reach no pool at all, since the guard can then only be meant for w.
+// leadsToPoolOf reports whether direct requests for the paths of guard g may reach a pool of w. paths has samples of
+// them. If they go to another pool, they name different pages, which w does not expose. The result is also true if they
+// reach no pool at all, since the guard can then only be meant for w.
 func (t *Table) leadsToPoolOf(w rewriter, g *guard, paths []sample) bool {
 	site := w.siteWith(g)
 	within := func(s sample) bool {
 		return g.coversSample(s) || g.others.regex != nil && strings.HasPrefix(string(s.path), anchoredStart(g.others.Regex))
 	}
-	paths = slices.Clone(paths) // those that no rule has taken yet
+	paths = slices.Clone(paths) // from here on, the samples that no rule has sent to another pool yet
 	for k := range t.rules {
 		c := &t.rules[k]
 		if !c.forwards() || !c.overlaps(site) {
@@ -174,9 +179,10 @@ func (t *Table) seesRewritten(w rewriter, k int, g *guard) bool {
 		return false
 	}
 	if k != noRule && t.rules[k].forwards() {
-		// A request has one password, so a second one would lock out the users of the first.
+		// A request carries only one password, so demanding a second one would lock out all users of w.
 		c := &t.rules[k]
-		return t.sharePool(w.rule, c) && !(w.Auth != "" && c.Auth != "" && c.Auth != w.Auth && w.leadsInto(g))
+		otherPassword := w.Auth != "" && c.Auth != "" && c.Auth != w.Auth
+		return t.sharePool(w.rule, c) && !(otherPassword && w.leadsInto(g))
 	}
 	if g.index != k {
 		return t.sharePool(w.rule, &t.rules[g.index])
@@ -185,13 +191,13 @@ func (t *Table) seesRewritten(w rewriter, k int, g *guard) bool {
 		return c.forwards() && (every(w.after, c.fitsPath) || w.leadsAbove(g, c)) && c.withoutPaths().overlaps(w.withoutPaths())
 	}
 	if w.leadsOnlyInto(g) && w.meetsWhole(g) && !slices.ContainsFunc(t.rules[:k], admitsSome) {
-		return false // nobody could use w
+		return false // the guard would turn away every request of w, which cannot be intended
 	}
 	return t.leadsToPoolOf(w, g, t.rules[k].samplePaths())
 }
 
-// verdicts remembers the answers of [Table.seesRewritten] for one rule. They are found when a request first needs them,
-// since a table may have thousands of rules that rewrite and thousands that protect.
+// verdicts caches the results of [Table.seesRewritten] for one rewriting rule. Each result is computed when a request
+// first needs it, since a table may have thousands of rules that rewrite and thousands that protect.
 type verdicts struct {
 	rewriter func() rewriter
 	mu       sync.RWMutex
@@ -230,7 +236,7 @@ func (t *Filters) AfterRewrite(rules *Table, i int) (set uint64) {
 	}
 	w := newRewriter(&rules.rules[i])
 	password := w.Auth
-	for k, g := range t.guards { // a filter for the rule's paths may ask for its password
+	for k, g := range t.guards { // the rule's password may also come from a filter that covers the rule's paths
 		if g != nil && every(w.before, t.rules[k].fitsPath) && !w.leadsInto(g) && w.meetsWhole(g) && t.given[k].AppliesTo(w.Rule, rules.pool()) {
 			password = cmp.Or(password, g.others.Auth)
 		}
@@ -249,8 +255,9 @@ func (t *Filters) AfterRewrite(rules *Table, i int) (set uint64) {
 	return set
 }
 
-// MatchRewritten returns those of the filters from [Filters.AfterRewrite] that fit a reading of the rewritten path. ok is
-// false if the request must be refused, because that path has a dot segment.
+// MatchRewritten returns the filters that fit some reading of the rewritten path. It tries only the filters in among,
+// which comes from [Filters.AfterRewrite]. ok is false if the request must be refused, because that path has a dot
+// segment.
 func (t *Filters) MatchRewritten(among uint64, r *Request, rewritten []byte, s *Scratch) (set uint64, ok bool) {
 	s.host = plainHost(s.host[:0], r.Host)
 	for path, folded := range s.readings(rewritten) {

@@ -18,16 +18,23 @@ import (
 type Rule struct {
 	Name string `json:"name"`
 
-	Hosts     []string    `json:"host,omitempty" toml:"host" max:"100"`               // exact, or "*.example.com", which stands for one label
-	HostRegex string      `json:"host_regex,omitempty" toml:"host_regex"`             // RE2, as Regex, for the host in lower case and without port; Hosts or this must fit
-	Methods   []string    `json:"method,omitempty" toml:"method" max:"100"`           // as they are sent: upper case
-	Paths     []string    `json:"path,omitempty" toml:"path" max:"100"`               // whole paths
-	Prefixes  []string    `json:"path_prefix,omitempty" toml:"path_prefix" max:"100"` // "/api" fits "/api" and all below "/api/", but not "/apix"
-	Regex     string      `json:"path_regex,omitempty" toml:"path_regex"`             // RE2, at most MaxRegex bytes; "" is none; "." stands for any byte
-	Headers   [][2]string `json:"header,omitempty" toml:"header" max:"100"`           // name and whole value of one of its lines; "" fits any value
+	Hosts []string `json:"host,omitempty" toml:"host" max:"100"` // exact, or "*.example.com", which stands for one label
+	// HostRegex is an expression like Regex, for the host in lower case and without port. The host must fit Hosts or
+	// HostRegex.
+	HostRegex string   `json:"host_regex,omitempty" toml:"host_regex"`
+	Methods   []string `json:"method,omitempty" toml:"method" max:"100"` // as they are sent: upper case
+	Paths     []string `json:"path,omitempty" toml:"path" max:"100"`     // whole paths
+	// Prefixes match whole segments: "/api" fits "/api" and all below "/api/", but not "/apix".
+	Prefixes []string `json:"path_prefix,omitempty" toml:"path_prefix" max:"100"`
+	// Regex is an RE2 expression for the path, of at most MaxRegex bytes, or "" for none. Its "." stands for any byte.
+	Regex string `json:"path_regex,omitempty" toml:"path_regex"`
+	// Headers has pairs of a name and a value. A line of that name must have exactly that value; "" fits any value.
+	Headers [][2]string `json:"header,omitempty" toml:"header" max:"100"`
 
-	HeaderRegex [][2]string `json:"header_regex,omitempty" toml:"header_regex" max:"100"` // name of a header, and an expression as Regex that must match in one of its lines
-	QueryRegex  []string    `json:"query_regex,omitempty" toml:"query_regex" max:"100"`   // expressions as Regex, which must all match in Request.Query
+	// HeaderRegex has pairs of a name and an expression like Regex. The expression must match in a line of that name.
+	HeaderRegex [][2]string `json:"header_regex,omitempty" toml:"header_regex" max:"100"`
+	// QueryRegex has expressions like Regex, which must all match in Request.Query.
+	QueryRegex []string `json:"query_regex,omitempty" toml:"query_regex" max:"100"`
 
 	Sources []netip.Prefix `json:"source,omitempty" toml:"source" max:"100"` // networks of clients
 
@@ -57,7 +64,7 @@ type Rule struct {
 
 	Rate *Rate `json:"source_rate,omitempty"` // requests beyond this rate get a 429; nil: no limit
 
-	Auth string `json:"auth,omitempty"` // whose users may send such requests, with their passwords; "": there is no restriction
+	Auth string `json:"auth,omitempty"` // name of the user list whose passwords give access; "": no password is needed
 
 	Filters      []string      `json:"filters,omitempty"`       // names of filters that apply in addition to those that fit; see Filter.Attached
 	URLRedirects []URLRedirect `json:"url_redirects,omitempty"` // tried in order, before any password is asked for
@@ -70,7 +77,9 @@ type Rule struct {
 
 	ReplacePrefix string `json:"replace_prefix,omitempty"` // the part that fits Prefixes becomes this; "/" takes it off
 	Rewrite       string `json:"rewrite,omitempty"`        // the path becomes this, with $1 or ${name} for groups of Regex
-	RewriteRegex  string `json:"rewrite_regex,omitempty"`  // RE2, whose groups Rewrite uses instead of Regex's; a path that it does not match stays
+	// RewriteRegex (RE2) supplies the groups for Rewrite in place of Regex. A path that it does not match stays
+	// unchanged.
+	RewriteRegex string `json:"rewrite_regex,omitempty"`
 
 	// Name and value of header lines. Set replaces what client or backend sent.
 	SetRequest     [][2]string `json:"set_request_headers,omitempty" toml:"set_request_headers" max:"64"`
@@ -90,7 +99,8 @@ type Share struct {
 // MaxWeight bounds a Share.
 const MaxWeight = 10_000
 
-// exceptions returns the negated conditions as rules, none of which a request may fit. Each is named by its key.
+// exceptions returns each negated condition as a rule of its own. A request that fits any of these rules does not fit
+// r. The Name of each is the condition's key in the configuration, such as "not_host".
 func (r *Rule) exceptions() (all []Rule) {
 	add := func(n int, e Rule) {
 		if n > 0 {
@@ -126,7 +136,7 @@ const (
 	MaxBody    = 8192   // bytes
 )
 
-// Request is what rules look at. They keep nothing of it.
+// Request has the parts of a request that rules look at. No reference to it is kept after a call.
 type Request struct {
 	Method []byte
 	Host   []byte // with a port or without
@@ -137,11 +147,12 @@ type Request struct {
 
 	Certificate *Certificate // of the client; nil: it has none
 
-	// SentFields are the lines as the client sent them, if Fields lacks forged ones. Only refusals see them. It may be nil.
+	// SentFields are the header lines as the client sent them, including forged sign-in headers, which Fields hides.
+	// Only rules and filters that refuse requests see them. SentFields may be nil.
 	SentFields Fields
 }
 
-// Fields are the header lines of a request. http1.Request is one.
+// Fields gives access to the header lines of a request. http1.Request implements it.
 type Fields interface {
 	NumFields() int
 	Field(i int) (name, value []byte)
@@ -149,9 +160,9 @@ type Fields interface {
 
 // Scratch is memory that Match reuses. It belongs to one goroutine.
 type Scratch struct {
-	host, literal    []byte // of the request
-	rewritten        []byte // the literal path that a rule makes
-	sent             []byte // that path as the backend gets it
+	host, literal    []byte // the request's host after plainHost, and its path after literal
+	rewritten        []byte // the rewritten path, in literal form
+	sent             []byte // the rewritten path as the backend gets it
 	folded           []byte // see foldCase
 	interpreted, tmp []byte
 }
@@ -186,7 +197,7 @@ func (r *Rate) problem(maxPer time.Duration) string {
 // Problem is one thing wrong with a Rule.
 type Problem struct {
 	Key    string // as in JSON and in the configuration: "path_regex"
-	Item   int    // place in a list; 0 if the key is no list
+	Item   int    // index of the faulty item; 0 if the key's value is not a list
 	Msg    string
 	Remedy string // may be empty
 }
@@ -324,7 +335,7 @@ func (c *checker) regex(key, expr string) {
 	}
 	parsed, err := syntax.Parse(anyByte(expr), syntax.Perl)
 	if err == nil {
-		_, err = regexp.Compile(expr) // "a)(b" is well-formed in brackets only
+		_, err = regexp.Compile(expr) // "a)(b" is invalid, but parses inside the parentheses that anyByte adds
 	}
 	if err != nil {
 		c.add(key, 0, "the syntax is RE2's: https://github.com/google/re2/wiki/Syntax", "%q is not a regular expression: %s", expr, strings.TrimPrefix(err.Error(), "error parsing regexp: "))
@@ -337,6 +348,11 @@ func (c *checker) regex(key, expr string) {
 
 // redirects are the statuses that go with a Location (RFC 9110, 15.4).
 var redirects = []int{301, 302, 303, 307, 308}
+
+// isAnswerStatus reports whether a rule that responds by itself, without a redirect, may use the status.
+func isAnswerStatus(status int) bool {
+	return status >= 200 && status <= 599 && !slices.Contains(redirects, status) && status != 304 && status != 205
+}
 
 func (c *checker) action() {
 	r := c.r
@@ -353,7 +369,7 @@ func (c *checker) action() {
 		if r.Status != 0 && !slices.Contains(redirects, r.Status) {
 			c.add("status", 0, "write 301, 302, 303, 307 or 308", "%d is not the status of a redirect", r.Status)
 		}
-	case r.Status != 0 && (r.Status < 200 || r.Status > 599 || slices.Contains(redirects, r.Status) || r.Status == 304 || r.Status == 205):
+	case r.Status != 0 && !isAnswerStatus(r.Status):
 		c.add("status", 0, "from 200 to 599; a redirect needs redirect", "%d is not a valid response status", r.Status)
 	}
 	fixed := r.Redirect == "" && r.Status != 0
@@ -399,8 +415,8 @@ func (c *checker) target(key, p string) {
 	}
 }
 
-// reservedFields are the fields that the proxy writes itself. They frame a message, belong to one connection, or are the
-// proxy's word about the client.
+// reservedFields are the header fields that the proxy writes itself. They frame a message, apply to a single
+// connection, or carry what the proxy tells the backend about the client.
 var (
 	reservedFields = []string{
 		"connection", "keep-alive", "proxy-connection", "te", "trailer", "transfer-encoding", "upgrade", "http2-settings", "content-length",
@@ -411,7 +427,7 @@ var (
 	reservedInResponses = append([]string{"date"}, reservedFields...)
 )
 
-// fields checks the changes of headers. reserved may be neither set nor removed in requests.
+// fields checks the rule's changes to headers. reserved lists the request headers that must not be set or removed.
 func (c *checker) fields(reserved []string) {
 	r := c.r
 	c.lines("set_request_headers", r.SetRequest, reserved)

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// This file finds rules that do not do together what each of them seems to say.
+// This file finds rules that look right one by one, but interfere with each other.
 
 // Pair names two rules by their indexes.
 type Pair struct{ First, Second int }
@@ -13,7 +13,8 @@ type Pair struct{ First, Second int }
 // maxCompared bounds the rules that are compared with each other, which takes quadratic time.
 const maxCompared = 1000
 
-// pairs returns the rules for which is holds with an earlier one, each with the first of these.
+// pairs finds each rule for which is(earlier, rule) holds with some earlier rule, and pairs it with the first such
+// rule.
 func pairs(rules []rule, is func(earlier, later *rule) bool) (all []Pair) {
 	for k := 0; k < min(len(rules), maxCompared) && len(all) < maxHidden; k++ {
 		for i := range k {
@@ -29,27 +30,29 @@ func pairs(rules []rule, is func(earlier, later *rule) bool) (all []Pair) {
 // Shadowed returns the rules that never apply, because one earlier rule takes all their requests.
 func (t *Table) Shadowed() []Pair { return pairs(t.rules, (*rule).shadows) }
 
-// shadows is covers, but it also judges negated conditions.
+// shadows reports whether every request that fits o is known to fit c. Unlike covers, it can also be true if c has
+// negated conditions, provided that they exclude no request of o.
 func (c *rule) shadows(o *rule) bool {
 	plain := *c
 	plain.except = nil
 	return plain.covers(o) && every(c.except, func(e rule) bool { return !e.overlaps(o) })
 }
 
-// Diverted returns the rules for certain paths of one of these pools, from which an earlier rule for any path sends
-// requests to another pool.
+// Diverted finds the rules that send certain paths to one of the given pools, but lose requests to an earlier rule that
+// forwards all paths to some other pool. In each Pair, First is that earlier rule.
 func (t *Table) Diverted(pools []string) []Pair {
 	return pairs(t.rules, func(earlier, later *rule) bool {
-		return later.byPath && slices.Contains(pools, later.Pool) && !earlier.byPath && !slices.Contains(pools, earlier.Pool) &&
-			earlier.forwards() && earlier.overlaps(later)
+		sendsPathsToPools := later.byPath && slices.Contains(pools, later.Pool)
+		sendsAllElsewhere := !earlier.byPath && !slices.Contains(pools, earlier.Pool) && earlier.forwards()
+		return sendsPathsToPools && sendsAllElsewhere && earlier.overlaps(later)
 	})
 }
 
 func (r *Rule) forwards() bool { return r.Status == 0 && r.Redirect == "" }
 
-// Alternating returns pairs of different pools between which one client of one host may go back and forth, because
-// paths or methods choose between them. pool is the frontend's. It considers only pairs for which is holds, and leaves
-// out those that share a split.
+// Alternating returns the pairs of pools between which one client of one host may go back and forth, because the path,
+// method or query of each request selects the pool. pool is the frontend's pool. Only pairs for which is(a, b) holds
+// are considered, and two pools of the same split are left out.
 func (t *Table) Alternating(pool string, is func(a, b string) bool) (all [][2]string) {
 	rules := append(slices.Clone(t.rules[:min(len(t.rules), maxCompared)]), rule{Rule: &Rule{}})
 	pools := make([][]string, len(rules))
@@ -75,8 +78,9 @@ func (t *Table) Alternating(pool string, is func(a, b string) bool) (all [][2]st
 	for k := range rules {
 		for i := range k {
 			first, second := &rules[i], &rules[k]
-			byRequest := first.readsPath() || len(first.Methods)+len(first.QueryRegex) > 0 // otherwise it takes all of a client's requests or none
-			if !byRequest || first.byHost && second.byHost && !first.sharesHost(second) && !second.sharesHost(first) {
+			// A rule without such conditions takes either all requests of a client or none of them.
+			byRequest := first.readsPath() || len(first.Methods)+len(first.QueryRegex) > 0
+			if !byRequest || first.hasOtherHostsThan(second) {
 				continue
 			}
 			for _, a := range pools[i] {

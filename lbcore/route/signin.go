@@ -6,10 +6,11 @@ import (
 	"strings"
 )
 
-// This file decides what conditions make of the headers that only a sign-in service may set.
+// This file decides how conditions treat the headers that only a sign-in service may set.
 
-// SignInHeadersOf returns the headers that no request of a frontend may bring, since its sign-in services set them. It leaves
-// out Authorization and Cookie, which are the client's too, and the headers of attached filters, which concern only some rules.
+// SignInHeadersOf returns the headers that no client of a frontend may send, since the frontend's sign-in services set
+// them. It leaves out Authorization and Cookie, which clients send legitimately, and the headers of attached filters,
+// which concern only some rules.
 func SignInHeadersOf(filters []Filter) IdentityHeaders { return signInHeaders(filters, false) }
 
 func signInHeaders(filters []Filter, withAttached bool) (names IdentityHeaders) {
@@ -40,11 +41,11 @@ func (names IdentityHeaders) UserHeader() string {
 	return ""
 }
 
-// IsSignInList reports whether commas separate items in a header from a sign-in service. They do not in a person's name, or
-// the user "eve,ann" would pass for ann.
+// IsSignInList reports whether a header from a sign-in service is a comma-separated list. A header that names a person
+// is not a list, because otherwise a user called "eve,ann" would pass for ann.
 func IsSignInList(header string) bool { return !endsIn(header, "user", "name", "user-id", "email") }
 
-// split returns r without its conditions on these headers, and a rule that has only those.
+// split divides r in two: on has only the conditions on the headers in names, and rest has everything else.
 func (names IdentityHeaders) split(r Rule) (rest, on Rule) {
 	part := func(all [][2]string) (rest, on [][2]string) {
 		for _, h := range all {
@@ -62,8 +63,8 @@ func (names IdentityHeaders) split(r Rule) (rest, on Rule) {
 	return r, on
 }
 
-// Restricts reports whether r keeps some clients out by one of these headers: it excludes them, refuses them, limits them or
-// demands their password.
+// Restricts reports whether r uses a header in names to keep some clients out. That is so if r has a negated condition
+// on such a header, or has any condition on one and refuses, limits the rate or demands a password.
 func (names IdentityHeaders) Restricts(r *Rule) bool {
 	if len(names) == 0 || names.ReadBy(r) == "" {
 		return false
@@ -72,13 +73,15 @@ func (names IdentityHeaders) Restricts(r *Rule) bool {
 	return len(on.NotHeaders) > 0 || r.refuses() || r.Auth != "" || r.Rate != nil
 }
 
-// FailClosed returns the rules for requests that lack these headers, since no service has been asked yet. A rule that
-// [IdentityHeaders.Restricts] ends each request that fits its other conditions: with its own refusal or redirect, or else
-// with a 403. Any other rule that reads them fits no such request. A guard stays as it is, unless an earlier rule
-// serves a part of the site: see [IdentityHeaders.IsGuardRule].
+// FailClosed adapts rules to the fact that routing comes before the sign-in services, so that requests still lack the
+// headers in names. A rule for which [IdentityHeaders.Restricts] is true loses its conditions on these headers, and
+// ends each request that fits its other conditions: with its own refusal or redirect, or else with a 403. Any other
+// rule that reads the headers never fits. A guard against forgery (see [IdentityHeaders.IsGuardRule]) stays as it is,
+// unless an earlier rule serves a part of the site.
 func (names IdentityHeaders) FailClosed(rules []Rule) []Rule { return names.failClosed(rules, nil) }
 
-// FailClosed is [IdentityHeaders.FailClosed] for a frontend. The pages of its sign-in services are no part of the site.
+// FailClosed is [IdentityHeaders.FailClosed] for the sign-in headers of a frontend's filters. A rule that forwards to
+// the pool of a sign-in service does not count as serving a part of the site.
 func FailClosed(rules []Rule, filters []Filter) []Rule {
 	return SignInHeadersOf(filters).failClosed(rules, filters)
 }
@@ -113,7 +116,8 @@ func (f *Filter) ActsBeforeSignIn() bool { return f.Auth != "" || f.ForwardAuth 
 // to [Filters.MatchSignIn].
 func (t *Filters) AfterSignIn() uint64 { return t.afterSignIn }
 
-// MatchSignIn returns the filters of a set that fit what the sign-in services have said, or that refuse a forger.
+// MatchSignIn returns set without the filters whose conditions on sign-in headers the request does not meet. A filter
+// that denies clients for the mere presence of such headers also stays in the set if the client has forged them.
 func (t *Filters) MatchSignIn(set uint64, r *Request) uint64 {
 	for rest := set & t.afterSignIn; rest != 0; rest &= rest - 1 {
 		i := bits.TrailingZeros64(rest)

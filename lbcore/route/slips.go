@@ -11,11 +11,11 @@ import (
 )
 
 // A slip is a value that compiles, but almost certainly fits other requests than its author meant, so that it protects
-// nothing. Slips are no [Rule.Problems], because a stored configuration that has one must still run. Each remedy also says
-// how to write the rare value that is meant literally.
+// nothing. [Rule.Problems] does not report slips, because a stored configuration that has one must still run. The
+// remedy of each slip also says how to write the value in the rare case that it is meant literally.
 
-// Slips returns the slips in the conditions of r, and in the names of the request headers that it removes. rawPaths says
-// that its table does not decode paths.
+// Slips returns the likely mistakes (slips) in the conditions of r, and in the names of the request headers that r
+// removes. rawPaths says that the rule's table does not decode paths.
 func (r *Rule) Slips(rawPaths bool) []Problem {
 	c := &checker{r: r}
 	c.pathSlips("path", r.Paths, rawPaths)
@@ -53,7 +53,7 @@ func (r *Rule) Slips(rawPaths bool) []Problem {
 	for _, e := range r.exceptions() {
 		for _, p := range e.Slips(rawPaths) {
 			if p.Key = e.Name; len(e.Headers) > 0 {
-				p.Item = headers // each of them is an exception of its own
+				p.Item = headers // exceptions makes a separate rule of each item in NotHeaders
 			}
 			c.found = append(c.found, p)
 		}
@@ -110,8 +110,8 @@ func asList(items []string) string {
 	return "[" + strings.Join(quoted, ", ") + "]"
 }
 
-// PathSlip says why a whole path or a prefix is a slip. msg is empty if it is none. literal is the character that causes
-// it.
+// PathSlip says why a whole path or a prefix is probably a mistake (a slip). msg is empty if the path looks right.
+// literal is the offending character.
 func PathSlip(p string) (msg, remedy string, literal rune) {
 	at := func(i int) rune { return []rune(p[i:])[0] }
 	if trimmed := trimBlank(p); trimmed != p {
@@ -156,7 +156,8 @@ func PathSlip(p string) (msg, remedy string, literal rune) {
 // patternSyntax finds what is special in regular expressions and in the routes of web frameworks, such as "/:id".
 var patternSyntax = regexp.MustCompile(`[\^{\[<]|\$$|/:|\.\+`)
 
-// meantPath returns a text as a path: with its slash, and without white space around it.
+// meantPath returns the path that the author of p probably meant: with a leading slash, and without white space around
+// it.
 func meantPath(p string) string { return "/" + strings.TrimPrefix(trimBlank(p), "/") }
 
 // slashRemedy says what to write for a path that does not begin with a slash.
@@ -181,7 +182,8 @@ func slashRemedy(p string) string {
 func (c *checker) pathSlips(key string, paths []string, raw bool) {
 	for i, p := range paths {
 		msg, remedy, literal := PathSlip(p)
-		if msg == "" || !strings.HasPrefix(p, "/") || key == "path" && strings.Contains(p, "*") { // these are Problems
+		// Rule.Problems already reports a missing slash, and an asterisk in a whole path.
+		if msg == "" || !strings.HasPrefix(p, "/") || key == "path" && strings.Contains(p, "*") {
 			continue
 		}
 		if raw {
@@ -196,7 +198,8 @@ func (c *checker) pathSlips(key string, paths []string, raw bool) {
 	}
 }
 
-// exceptionSlips finds the exceptions that leave no path. Only "^/" may do so, for the target "*" of OPTIONS.
+// exceptionSlips finds the negated conditions that exclude every path. It allows the expression "^/", which is the way
+// to write a rule for "OPTIONS *", whose target is not a path.
 func (c *checker) exceptionSlips() {
 	if i := slices.Index(c.r.NotPrefixes, "/"); i >= 0 {
 		c.add("not_path_prefix", i, `write not_path = ["/"] for the root alone, or not_path_regex = '^/' if all paths are meant`, `"/" excepts every path`)
@@ -218,11 +221,11 @@ func matchesEveryPath(expr string) bool {
 			node.Op = syntax.OpNoMatch
 		}
 	})
-	all, _ := regexp.MatchString(tree.String(), "/") // an error is one of the Problems
+	all, _ := regexp.MatchString(tree.String(), "/") // Rule.Problems reports an invalid expression
 	return all
 }
 
-// HostSlip says why a valid item of Rule.Hosts is a slip. msg is empty if it is none.
+// HostSlip says why a valid item of Rule.Hosts is probably a mistake (a slip). msg is empty if the host looks right.
 func HostSlip(h string) (msg, remedy string) {
 	switch {
 	case strings.HasPrefix(h, "."):
@@ -260,14 +263,15 @@ func (c *checker) certificateSlips() {
 	}
 }
 
-// regexSlip reports the slip of an expression. special judges one alternative of it, and may be nil.
+// regexSlip reports a likely mistake in a regular expression. special, if not nil, is an additional check, which is
+// called with the parts of each top-level alternative.
 func (c *checker) regexSlip(key string, i int, expr string, special func(parts []*syntax.Regexp) (why, remedy string)) {
 	tree, err := syntax.Parse(expr, syntax.Perl)
 	if err != nil || expr == "" {
 		return
 	}
 	what := fmt.Sprintf("%q", expr)
-	if key == "header_regex" || key == "query_regex" { // it may hold a secret
+	if key == "header_regex" || key == "query_regex" { // the expression may hold a secret, so do not quote it
 		what = "the expression"
 	}
 	if strings.ContainsRune(expr, '\b') {
@@ -282,7 +286,8 @@ func (c *checker) regexSlip(key string, i int, expr string, special func(parts [
 		c.add(key, i, `separate alternatives with |, and write \, for a comma that is a part of the path`, "%s is one expression, not a list", what)
 		return
 	}
-	// One alternative that cannot match does no harm beside others, which lists from other proxies often have.
+	// Report the expression only if none of its alternatives can match. Lists taken over from other proxies often have
+	// a single alternative that never matches, and that does no harm.
 	alternatives := []*syntax.Regexp{tree}
 	if tree.Op == syntax.OpAlternate {
 		alternatives = tree.Sub
@@ -318,8 +323,9 @@ func isOp(op syntax.Op) func(*syntax.Regexp) bool {
 // anchorSlip finds text before a "^" or after a "$".
 func anchorSlip(parts []*syntax.Regexp) (why, remedy string) {
 	for i, p := range parts {
-		if p.Op == syntax.OpBeginText && slices.ContainsFunc(parts[:i], isOp(syntax.OpLiteral)) ||
-			p.Op == syntax.OpEndText && slices.ContainsFunc(parts[i:], isOp(syntax.OpLiteral)) {
+		textBeforeStart := p.Op == syntax.OpBeginText && slices.ContainsFunc(parts[:i], isOp(syntax.OpLiteral))
+		textAfterEnd := p.Op == syntax.OpEndText && slices.ContainsFunc(parts[i:], isOp(syntax.OpLiteral))
+		if textBeforeStart || textAfterEnd {
 			return "it has text before a ^ or after a $", `separate alternatives with |, and write \^ or \$ for the character itself`
 		}
 	}

@@ -13,11 +13,11 @@ import (
 // This file widens conditions on the path to the other spellings that many apps take for the same page: those in other
 // letter case, and those with or without a final slash.
 
-// spellings fits the paths of a rule in all their spellings.
+// spellings matches the paths of a rule in all their spellings.
 type spellings struct {
-	place  rule   // its texts are in the form of foldCase, but its expression is for the path as it is
-	needle []byte // a text that each match of the expression contains after foldCase; it saves most runs
-	plain  bool   // a path in lower case and without a final slash fits only if it fits the rule itself
+	place  rule   // the widened conditions: the lists are compared after foldCase, the regex with the unfolded path
+	needle []byte // text that every match of the regex contains after foldCase; a path without it skips the regex
+	plain  bool   // for a lower-case path without a final slash, the widening adds no matches to the rule's own
 }
 
 func newSpellings(c *rule) spellings {
@@ -53,7 +53,8 @@ func (s *spellings) coversPath(path, folded []byte) bool {
 	if p.regex == nil || !bytes.Contains(folded, s.needle) {
 		return false
 	}
-	// Expressions know fewer pairs of letters than foldCase, but these differ in their length.
+	// Package regexp folds fewer letters than foldCase does. Folding those extra letters changes the length of the
+	// path, so the second match is needed only if the lengths differ.
 	return p.regex.Match(path) || len(folded) != len(path) && p.regex.Match(folded)
 }
 
@@ -78,8 +79,9 @@ func foldCase(dst, path []byte) []byte {
 
 var escapeOrWord = regexp.MustCompile(`\\.|\pL+`)
 
-// sparesLowerCase reports whether a text has two spellings of a word, but not the one in lower case, as "^/(Admin|ADMIN)"
-// does. Its author tells the spellings apart, and means to leave that one alone.
+// sparesLowerCase reports whether a text has two spellings of a word, but not the one in lower case, as
+// "^/(Admin|ADMIN)" does. The author of such a text distinguishes the spellings on purpose, and does not want the
+// lower-case one to match.
 func sparesLowerCase(text string) bool {
 	words := escapeOrWord.FindAllString(text, -1)
 	first := map[string]string{}
@@ -111,7 +113,8 @@ func (c *rule) asExpression() string {
 	return strings.Join(all, "|")
 }
 
-// setExpression widens a valid expression. If keepCapitals is true, its capital letters match only themselves.
+// setExpression widens a valid expression to all spellings, and stores it in s. If keepCapitals is true, the capital
+// letters of the expression match only themselves.
 func (s *spellings) setExpression(expr string, keepCapitals bool) {
 	tree, err := syntax.Parse(expr, syntax.Perl)
 	if err != nil {
@@ -152,7 +155,7 @@ func walk(node *syntax.Regexp, visit func(*syntax.Regexp)) {
 	visit(node)
 }
 
-// partsOf returns what must match one after the other.
+// partsOf returns the parts of a concatenation, or the node itself if it is not a concatenation.
 func partsOf(node *syntax.Regexp) []*syntax.Regexp {
 	if node.Op == syntax.OpConcat {
 		return node.Sub
@@ -186,15 +189,17 @@ func ignoreCase(node *syntax.Regexp, keepCapitals bool) {
 	}
 }
 
-// lastCasedLetter ends the Latin, Greek, Cyrillic and Armenian letters, and bounds the work for a large class.
+// lastCasedLetter is the end of the Latin, Greek, Cyrillic and Armenian blocks. ignoreCase stops there, to limit its
+// work for a large character class.
 const lastCasedLetter = 0x58f
 
 func isNegatedClass(node *syntax.Regexp) bool {
 	return node.Op == syntax.OpCharClass && slices.Contains(node.Rune, unicode.MaxRune)
 }
 
-// loosenFinalSlash lets a sequence that ends in "$" match with and without a final slash. It leaves alone those that ask
-// about that slash in any path, such as "/$" and "[^/]$". It reports whether a slash that was required has become optional.
+// loosenFinalSlash lets a sequence that ends in "$" match with and without a final slash. It does not change a sequence
+// whose purpose is to test for that slash in any path, such as "/$" or "[^/]$". It reports whether a slash that was
+// required has become optional.
 func loosenFinalSlash(sequence *syntax.Regexp) (dropped bool) {
 	n := len(sequence.Sub) - 1
 	if n < 0 || sequence.Sub[n].Op != syntax.OpEndText || n > 0 && isNegatedClass(sequence.Sub[n-1]) {

@@ -2,7 +2,8 @@ package route
 
 import "slices"
 
-// UnnamedShares returns the pools of r's split that Pools leaves out, if it names others of them. r may be nil.
+// UnnamedShares returns the pools of r's split that f.Pools does not list. It returns nil if f.Pools lists no pool of
+// the split at all. r may be nil.
 func (f *Filter) UnnamedShares(r *Rule) (pools []string) {
 	if r == nil {
 		return nil
@@ -18,9 +19,9 @@ func (f *Filter) UnnamedShares(r *Rule) (pools []string) {
 	return pools
 }
 
-// SkippedShares returns the pools of r's split whose requests the filter leaves alone, although [Filter.AppliesTo]
-// admits r. A filter that refuses clients skips none: they could try again until they draw another pool, and keep its
-// cookie.
+// SkippedShares returns the pools of r's split to whose requests the filter does not apply, although [Filter.AppliesTo]
+// is true for r. A filter that refuses clients skips no pool. Otherwise a refused client could retry until the split
+// sends it to a skipped pool, and then stay there by keeping the cookie.
 func (f *Filter) SkippedShares(r *Rule) []string {
 	if f.RefusesClients() {
 		return nil

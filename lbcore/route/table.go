@@ -17,36 +17,38 @@ type Table struct {
 
 	sources bool // some rule looks at the clients' addresses
 
-	index *index // nil: there are few rules
+	index *index // nil if there are no more than fewRules rules
 
 	guards     []guard // the rules that protect some paths, in order
-	gaps       []guard // the paths that rules leave to a later protection: see newGap
-	afterGaps  []guard // the rules for some paths that follow a gap; only if the frontend has no pool
-	guardIndex *index  // of guards; nil: there are few
+	gaps       []guard // the paths that rules exclude, and so leave to a later protecting rule; see newGap
+	afterGaps  []guard // the rules with path conditions that come after a gap; filled only if the frontend has no pool
+	guardIndex *index  // an index of guards; nil if there are no more than fewRules
 
-	fallback *rule // stands for no rule; nil: all readings of a path must match the same rule. See CompileFor
+	// fallback stands for the requests that fit no rule, and holds the frontend's pool. If it is nil, all readings of a
+	// path must match the same rule. See CompileFor.
+	fallback *rule
 }
 
 // rule is a compiled Rule.
 type rule struct {
-	*Rule         // rarely looked at
+	*Rule         // the rule as it was given; matching mostly uses the fields below
 	hosts         []host
 	hostRegex     *regexp.Regexp
 	methods       [][]byte
-	paths         [][]byte       // literal
-	prefixes      [][]byte       // literal, without slash at the end
-	begins        [][]byte       // literal; replaces a regular expression that only names beginnings
+	paths         [][]byte       // decoded by literal, unless the table is raw
+	prefixes      [][]byte       // like paths, but without a final slash
+	begins        [][]byte       // the prefixes of a Regex such as "^/api|^/shop"; see literalPrefixes
 	regex         *regexp.Regexp // nil if begins replaces it
-	rewrite       *regexp.Regexp // whose groups Rewrite uses; nil: the path is not rewritten by groups
+	rewrite       *regexp.Regexp // supplies the groups for Rewrite; nil if the rule has no Rewrite
 	headers       []header
 	queries       []*regexp.Regexp
 	sources       Networks
 	except        []rule    // the negated conditions
-	verdicts      *verdicts // which protections see the paths that it rewrites; nil: it rewrites none
+	verdicts      *verdicts // which protections apply to the rewritten paths; nil if the rule does not rewrite
 	byHost        bool
 	byPath        bool
 	byCertificate bool
-	refusal       bool // it ends the requests that fit: see fields
+	refusal       bool // the rule refuses the requests that fit, so it also sees forged headers; see fields
 }
 
 type host struct {
@@ -174,8 +176,8 @@ func (t *Table) BySource() bool { return t.sources }
 // Rule returns the i-th rule as it was given.
 func (t *Table) Rule(i int) *Rule { return t.rules[i].Rule }
 
-// Match returns the index of the rule that the request matches, or -1. ok is false if that
-// depends on how a server reads the path: see the package's comment.
+// Match returns the index of the rule that the request matches, or -1. ok is false if the result depends on how a
+// server reads the path: see the package's comment.
 func (t *Table) Match(r *Request, s *Scratch) (i int, ok bool) {
 	if t.hosts {
 		s.host = plainHost(s.host[:0], r.Host)
@@ -214,7 +216,8 @@ func (s *Scratch) hasDotSegment(path []byte, odd ambiguity) bool {
 	return false
 }
 
-// unambiguous reports whether every reading of the literal path matches rule i, or one that may stand for it.
+// unambiguous reports whether every reading of the literal path matches rule i, or a rule that is interchangeable with
+// it.
 func (t *Table) unambiguous(i int, r *Request, s *Scratch, odd ambiguity) bool {
 	for how := range ambiguities {
 		if how == 0 || how&^odd != 0 {
@@ -317,12 +320,12 @@ func (c *rule) matchesPath(path []byte) bool {
 	return path != nil && (c.listsPath(path) || c.regex != nil && c.regex.Match(path))
 }
 
-// listsPath is matchesPath without the expression.
+// listsPath is like matchesPath, but ignores the rule's regular expression.
 func (c *rule) listsPath(path []byte) bool {
 	return containsText(c.paths, path) || c.prefix(path) >= 0 || c.begin(path)
 }
 
-// prefix returns the length of the prefix that fits, or -1. A ";" ends a name as a slash does.
+// prefix returns the length of the rule's first prefix that fits the path, or -1. A ";" ends a segment as a slash does.
 func (c *rule) prefix(path []byte) int {
 	for _, p := range c.prefixes {
 		if bytes.HasPrefix(path, p) && (len(path) == len(p) || path[len(p)] == '/' || path[len(p)] == ';') {
@@ -373,8 +376,8 @@ func isAlphanumeric(c byte) bool {
 	return '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
 }
 
-// matches reports whether a line of that name has that value. "_" counts as "-", since some servers cannot tell them
-// apart.
+// matches reports whether f has a line with the name and the value that h demands. In names, "_" counts as "-", since
+// some servers cannot tell them apart.
 func (h *header) matches(f Fields) bool {
 	for i := range f.NumFields() {
 		name, value := f.Field(i)
@@ -434,9 +437,9 @@ type Explanation struct {
 	Guards []int  // other rules whose protection the request must meet: see [Table.Protect]
 	Why    string // why the request is refused; else empty
 	Path   string // the path as it was compared, decoded; empty if there is none
-	Sends  string // the path that is sent on, or stands in {path}
+	Sends  string // the path that the backend gets, or that replaces {path} in a redirect
 
-	Location string // of a redirect
+	Location string // the target, if the rule redirects
 	Steps    []Step // one for each rule up to the first that fits
 }
 
@@ -446,7 +449,7 @@ type Step struct {
 	Fits bool
 	Why  string // why the rule does not fit
 
-	Header string // a header whose required value is in Why, which may be a secret; otherwise empty
+	Header string // name of the header whose required value Why quotes, or ""; that value may be a secret
 }
 
 // Explain describes what Match and Protect do, step by step. It is slow.
@@ -540,7 +543,7 @@ func (c *rule) explain(r mismatch, host string, req *Request, path string) strin
 				return c.except[i].Name + " excludes it"
 			}
 		}
-	case otherQuery: // without the expression, which may hold a secret
+	case otherQuery: // the message leaves out the expression, which may hold a secret
 		return fmt.Sprintf("query is %q, which query_regex does not match", req.Query)
 	}
 	return ""
@@ -571,7 +574,7 @@ func list(words []string) string {
 	return strings.Join(quoted, " or ")
 }
 
-// whyAmbiguous says why a path is refused. s has its literal form.
+// whyAmbiguous says why Match has refused the request's path. s.literal must still hold that path.
 func (t *Table) whyAmbiguous(r *Request, s *Scratch) string {
 	_, odd, dots := literal(nil, r.Path)
 	if dots && s.hasDotSegment(s.literal, odd) {

@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// URLRedirect redirects the requests whose whole URL, such as "http://example.com:8080/a?b", an expression matches.
-// Other requests of the rule go on, and so does one that would be redirected to its own URL.
+// URLRedirect redirects the requests whose whole URL, such as "http://example.com:8080/a?b", matches Pattern. The rule
+// handles its other requests as usual, including any request that would be redirected to its own URL.
 type URLRedirect struct {
 	Pattern     string `json:"pattern"`             // RE2
-	Replacement string `json:"replacement"`         // of the first match, with $1 or ${name} for groups
+	Replacement string `json:"replacement"`         // replaces the first match; $1 or ${name} stands for a group
 	Permanent   bool   `json:"permanent,omitempty"` // 301 and 308 instead of 302 and 307
 }
 
@@ -21,7 +21,8 @@ func (c *checker) urlRedirects() {
 	c.atMost("url_redirects", len(c.r.URLRedirects))
 	for i, u := range c.r.URLRedirects {
 		c.regex("url_redirects", u.Pattern)
-		if u.Pattern == "" || u.Replacement == "" || !visible([]byte(u.Replacement)) || len(u.Replacement) > MaxText || strings.Count(u.Replacement, "$") > maxGroups {
+		tooLarge := len(u.Replacement) > MaxText || strings.Count(u.Replacement, "$") > maxGroups
+		if u.Pattern == "" || u.Replacement == "" || !visible([]byte(u.Replacement)) || tooLarge {
 			c.add("url_redirects", i, "", "a redirect needs a pattern, and a replacement in ASCII without spaces and with at most %d groups", maxGroups)
 		}
 	}

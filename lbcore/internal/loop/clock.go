@@ -9,7 +9,7 @@ import (
 type Clock struct {
 	origin  time.Time
 	manual  bool
-	elapsed atomic.Int64 // of a manual clock
+	elapsed atomic.Int64 // the current time of a manual clock, in nanoseconds
 }
 
 // NewClock returns a clock that follows real time.

@@ -3,8 +3,8 @@ package loop
 import "time"
 
 const (
-	// standstill is the time between two rounds from which the loop has not only slept: its process was paused, or got no
-	// processor.
+	// standstill is the shortest gap between two rounds that counts as a stall. The loop never sleeps this long, so its
+	// process must have been paused or starved of CPU time.
 	standstill = 400 * time.Millisecond
 	// catchUp is how long timers wait after a standstill.
 	catchUp = 50 * time.Millisecond
@@ -12,17 +12,19 @@ const (
 
 // timerGate decides in which rounds the timers run, so that a peer is not blamed for the loop's own delay. It is pure.
 //
-// A full batch means that more events are waiting, and they may have come in time. And a round that stood still has set
-// its timers by a clock that was read before: a connection that it began at its end is overdue at once.
+// Timers are held back in two cases. If epoll returned a full batch, more events are waiting, and they may have arrived
+// before their timeouts. If the loop stalled during a round, that round set its timers from a clock reading taken
+// before the stall, so a connection opened at the end of the round would time out at once.
 type timerGate struct {
 	last      time.Duration // when the previous round began
-	heldUntil time.Duration // 0: no standstill since the timers ran
-	putOff    uint32        // full rounds since the timers ran
-	manual    bool          // the jumps of a manual clock are no standstill
+	heldUntil time.Duration // when the wait after a standstill ends; 0 if there was none since the timers last ran
+	putOff    uint32        // number of rounds with a full batch since the timers last ran
+	manual    bool          // the clock is manual, so its jumps do not count as standstills
 }
 
-// open reports whether the timers run in the round that began at now. They wait for at most maxPutOff full rounds, and
-// for one standstill, so they also run in a loop that is always behind.
+// open reports whether the timers run in the round that began at now. full says that the round has a full batch of
+// events. The timers are held back for at most maxPutOff such rounds and one standstill, so they still run in a loop
+// that is always behind.
 func (g *timerGate) open(now time.Duration, full bool, maxPutOff uint32) bool {
 	if now-g.last >= standstill && g.heldUntil == 0 && !g.manual {
 		g.heldUntil = now + catchUp

@@ -15,21 +15,20 @@ import (
 )
 
 const (
-	// MaxSleep bounds one sleep of an idle loop; so its progress word moves at
-	// least this often.
+	// MaxSleep is the longest sleep of an idle loop. So the loop's progress counter (see New) advances at least this
+	// often.
 	MaxSleep = 200 * time.Millisecond
-	// batch bounds the events, and the calls of Again, of one round, so that the
-	// progress word moves often enough on a busy loop too: a handler may move a
-	// megabyte, which takes about half a millisecond.
+	// batch is the most events, and the most calls requested by Again, that one round handles. The limit makes the
+	// progress counter advance often enough on a busy loop too: a handler may move a megabyte, which takes about half a
+	// millisecond.
 	batch = 64
 )
 
-// Events says what happened to a descriptor. It may report too much (spurious), but never too little.
+// Events says what happened to a descriptor. An event may be spurious, but no event is ever missed.
 type Events uint32
 
-// The events. HangUp means that the peer has sent its end of stream; Broken,
-// that the connection is gone in both directions. Again is no event of the
-// descriptor: it answers Loop.Again.
+// The events. HangUp means that the peer has sent its end of stream. Broken means that the connection is gone in both
+// directions. Again does not come from the descriptor: it marks a call that was requested with Loop.Again.
 const (
 	Readable Events = unix.EPOLLIN
 	Writable Events = unix.EPOLLOUT
@@ -60,8 +59,8 @@ type entry struct {
 	gen     uint32
 }
 
-// entries is a list that grows in pieces. A slice that is copied as it grows would leave more garbage than all
-// entries need.
+// entries is a list that grows in chunks of fixed size. A slice is copied each time it grows, and the discarded copies
+// would take more memory than the entries themselves.
 type entries struct {
 	pieces []*[entriesSize]entry
 	n      uint32
@@ -88,29 +87,29 @@ type Loop struct {
 	wake     int // eventfd
 	rounds   atomic.Uint64
 	progress *uint64
-	reportAt time.Duration // when progress may be written again
+	reportAt time.Duration // the earliest time at which progress is incremented again
 	clock    *Clock
 	now      time.Duration
 	entries  entries
 	free     []uint32 // indices of unused entries
 	again    []Token
-	redo     []Token // tokens of again whose turn it is
+	redo     []Token // the tokens taken from again for the current round
 	events   []unix.EpollEvent
 	batches  batches
 	stopped  bool
-	ready    int         // events of this round
+	ready    int         // number of events in this round
 	busy     bool        // there were events in the last round
-	sleeps   atomic.Bool // it waits in park
+	sleeps   atomic.Bool // the loop is sleeping in park
 	ticker   ticker
 	gate     timerGate
 
 	pollFD   int             // an epoll descriptor that the runtime polls: see park
-	file     *os.File        // of pollFD
-	raw      syscall.RawConn // of pollFD
-	polled   bool            // epoll is in pollFD
+	file     *os.File        // wraps pollFD
+	raw      syscall.RawConn // lets park wait until pollFD is readable
+	polled   bool            // the descriptor epoll is registered in pollFD; see setPolled
 	peekFunc func(uintptr) bool
-	found    int           // events that peek has found
-	errno    syscall.Errno // of peek
+	found    int           // number of events that peek has found
+	errno    syscall.Errno // the error of the last peek
 
 	mu     sync.Mutex // guards posted and ended
 	posted []func()
@@ -119,7 +118,8 @@ type Loop struct {
 	urgent atomic.Bool // see PostUrgent
 }
 
-// New makes a loop that takes its time from clock. It shows in progress, if not nil, that it makes rounds.
+// New makes a loop that takes its time from clock. If progress is not nil, the loop keeps incrementing that counter
+// while it runs, so that an observer can tell whether the loop is stuck.
 func New(clock *Clock, progress *uint64) (*Loop, error) {
 	if progress == nil {
 		progress = new(uint64)
@@ -133,7 +133,7 @@ func New(clock *Clock, progress *uint64) (*Loop, error) {
 		gate:     timerGate{last: now, manual: clock.manual},
 		events:   make([]unix.EpollEvent, batch),
 	}
-	l.entries.grow() // entry 0 is the eventfd's
+	l.entries.grow() // entry 0 is reserved for the eventfd
 	var err error
 	if l.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
 		return nil, os.NewSyscallError("epoll_create1", err)
@@ -220,16 +220,16 @@ func (l *Loop) Close(t Token) {
 // CloseUnregistered closes a socket of this loop that is not in epoll.
 func (l *Loop) CloseUnregistered(fd int) {
 	s := l.batches.socket(fd)
-	if s.leftover == nil || len(s.leftover.out) == 0 { // otherwise its stream is not whole
+	if s.leftover == nil || len(s.leftover.out) == 0 { // with unsent bytes, the guard stays and resets the truncated stream
 		s.unguard(fd)
 	}
 	*s = socket{}
 	Close(fd)
 }
 
-// Remove is Close for a descriptor that has a copy, here or in another process. The copy would keep the socket
-// in epoll. Then a waiting connection would wake the loop for ever, and the same socket could not come back
-// under the same number.
+// Remove is Close for a descriptor that has a duplicate, in this process or another. After a plain Close, the duplicate
+// would keep the socket in epoll. A connection waiting to be accepted would then wake the loop for ever, and the socket
+// could not be registered again under the same descriptor number.
 func (l *Loop) Remove(t Token) {
 	if e := l.lookup(t); e != nil {
 		_ = l.control(unix.EPOLL_CTL_DEL, int(e.fd), t, 0)
@@ -237,8 +237,8 @@ func (l *Loop) Remove(t Token) {
 	}
 }
 
-// EachHandler calls f with the handlers in n places of the loop's table, beginning at from. It reports whether there
-// are more places. f must register and close nothing.
+// EachHandler calls f with the handlers in n entries of the loop's table, beginning at index from. It reports whether
+// more entries follow. f must not register or close any descriptor.
 func (l *Loop) EachHandler(from, n int, f func(Handler)) (more bool) {
 	for i := from; i < min(from+n, int(l.entries.n)); i++ {
 		if h := l.entries.at(uint32(i)).handler; h != nil {
@@ -251,8 +251,8 @@ func (l *Loop) EachHandler(from, n int, f func(Handler)) (more bool) {
 // Rounds returns how many rounds the loop has begun. It may be called from any goroutine.
 func (l *Loop) Rounds() uint64 { return l.rounds.Load() }
 
-// progressInterval is the shortest time between two changes of the progress word. The words of eight loops share a
-// cache line, which would otherwise move between their cores in each round.
+// progressInterval is the shortest time between two increments of the progress counter. The counters of eight loops
+// share a cache line, which would otherwise bounce between their cores in each round.
 const progressInterval = time.Millisecond
 
 func (l *Loop) countRound() {
@@ -288,8 +288,8 @@ func (l *Loop) Post(f func()) bool {
 	return true
 }
 
-// PostUrgent is Post for a function that must run in the present or the next round. Post waits its turn behind all
-// descriptors that are ready, which takes seconds if there are thousands and the processor is short.
+// PostUrgent is Post for a function that must run in the current or the next round. A function passed to Post waits
+// behind all descriptors that are ready, which takes seconds if there are thousands of them and CPU time is scarce.
 func (l *Loop) PostUrgent(f func()) bool {
 	defer l.urgent.Store(true)
 	return l.Post(f)
@@ -357,7 +357,7 @@ func (l *Loop) dispatch(ev *unix.EpollEvent) {
 	}
 }
 
-// runAgain calls the handlers that asked for it, in the order in which they asked.
+// runAgain calls up to batch of the handlers that have called Loop.Again, in the order of those calls.
 func (l *Loop) runAgain() {
 	n := min(len(l.again), batch)
 	l.redo = append(l.redo[:0], l.again[:n]...)
@@ -390,10 +390,9 @@ func (l *Loop) runPosted() {
 	}
 }
 
-// shortSleep is how many milliseconds a loop that has just been busy sleeps without telling Go's scheduler. Giving the
-// processor back and getting it again costs more than most requests. Other goroutines have a processor of their
-// own, since GOMAXPROCS is more than the number of loops; the garbage collector interrupts the sleep by a
-// signal.
+// shortSleep is how many milliseconds a loop that has just been busy sleeps without telling Go's scheduler. Releasing
+// the scheduler's processor (P) and acquiring it again costs more than most requests. Other goroutines still have a P
+// to run on, since GOMAXPROCS exceeds the number of loops. The garbage collector interrupts the sleep with a signal.
 const shortSleep = 2
 
 // wait returns the number of events. It does not sleep while there is work left.
@@ -422,10 +421,10 @@ func (l *Loop) wait() (int, error) {
 	return l.park(ms)
 }
 
-// park sleeps like a goroutine that waits for a socket, since the runtime's poller can poll an epoll
-// descriptor. In an idle process, a system call would cost more, because the runtime looks after threads in
-// system calls every 20 µs. One of the runtime's timers would cost more, too, because it also wakes the
-// runtime's monitor.
+// park puts an idle loop to sleep for up to ms milliseconds, and returns the number of events. It waits in the Go
+// runtime's network poller, like a goroutine that reads a socket; that poller can watch an epoll descriptor. A blocking
+// system call would cost an idle process more, because the runtime's monitor (sysmon) checks on threads in system calls
+// every 20 µs. A Go timer would also wake that monitor, so the ticker ends the sleep instead.
 func (l *Loop) park(ms int) (int, error) {
 	l.found, l.errno = 0, 0
 	l.sleeps.Store(true)
@@ -434,20 +433,23 @@ func (l *Loop) park(ms int) (int, error) {
 	if err == nil {
 		err = l.ticker.once(time.Duration(ms) * time.Millisecond)
 	}
-	if err == nil { // the thread that gets an event goes on with it: waking another one costs more than the round
+	// The thread is unlocked so that whichever thread receives the event can run the loop. Waking the locked thread
+	// would cost more than the round itself.
+	if err == nil {
 		runtime.UnlockOSThread()
 		err = l.raw.Read(l.peekFunc)
 		runtime.LockOSThread()
 	}
-	if err != nil { // it cannot be polled here
+	if err != nil { // the runtime's poller cannot be used, so sleep in an ordinary system call
 		l.found, l.errno = l.poll(ms, unix.Syscall6)
 	}
 	return l.found, failure(l.errno)
 }
 
-// leavePoller prepares a loop that has parked for being busy. Its thread was the one that waited in the runtime's poller, and
-// the runtime sends no other one there while this one makes only raw system calls. Parked loops and all other goroutines
-// would then miss their events until a timer is due. Yielding wakes a thread, which takes that place.
+// leavePoller takes a loop that has parked out of the runtime's poller, because the loop is busy again. The loop now
+// runs on the thread that was waiting in that poller, and the runtime does not replace the thread as long as it makes
+// only raw system calls. Parked loops and all other goroutines would then miss their events until a timer is due.
+// Gosched wakes another thread, which takes over the polling.
 func (l *Loop) leavePoller() {
 	if !l.polled {
 		return
@@ -458,9 +460,8 @@ func (l *Loop) leavePoller() {
 	runtime.LockOSThread()
 }
 
-// setPolled makes the runtime's poller watch the loop's events, or stops that. It must not watch them while the loop
-// is busy: each event of a socket would wake another thread as well, which made a small request cost 1.4 times
-// as much.
+// setPolled makes the runtime's poller start or stop watching the loop's events. The poller must not watch them while
+// the loop is busy: each socket event would wake a second thread, which makes a small request cost 1.4 times as much.
 func (l *Loop) setPolled(ajar bool) error {
 	if l.polled == ajar {
 		return nil
@@ -482,7 +483,7 @@ func (l *Loop) peek(uintptr) (done bool) {
 	return l.found > 0 || l.errno != 0
 }
 
-// failure returns nil if the call was interrupted by a signal.
+// failure turns the errno of epoll_pwait into an error. An interruption by a signal is not an error.
 func failure(e syscall.Errno) error {
 	if e == 0 || e == unix.EINTR {
 		return nil
@@ -507,7 +508,7 @@ func (l *Loop) control(op, fd int, t Token, tr Trigger) error {
 	return nil
 }
 
-// end runs what was posted before it, and closes everything.
+// end refuses further posts, runs the functions that were already posted, and closes all descriptors.
 func (l *Loop) end() {
 	l.mu.Lock()
 	l.ended = true
@@ -522,15 +523,16 @@ func (l *Loop) end() {
 	l.Discard()
 }
 
-// ticker wakes a busy loop every shortSleep, so that its sleeps need no time limit. The kernel sets and clears a timer for each
-// limited sleep, which costs a virtual machine more than all else that a sleep does.
+// ticker wakes a busy loop every shortSleep milliseconds (a "beat"), so that epoll_pwait needs no timeout. For each
+// sleep with a timeout, the kernel sets and clears a timer, and in a virtual machine that costs more than all the rest
+// of the sleep.
 type ticker struct {
 	loop    *Loop
 	fd      int // a timerfd
 	token   Token
 	running bool
-	sleeps  int // since the last rest
-	events  int // since the last beat, including the beat
+	sleeps  int // number of short sleeps since the loop last parked
+	events  int // number of events since the last beat, including the ticker's own event
 }
 
 // fewSleeps is the number of short sleeps that cost less than starting and stopping the ticker.
@@ -542,7 +544,7 @@ func (p *ticker) register(l *Loop) error {
 		return os.NewSyscallError("timerfd_create", err)
 	}
 	p.loop, p.fd = l, fd
-	if p.token, err = l.Register(fd, p, Edge); err != nil { // each beat is a new edge: it need not be read
+	if p.token, err = l.Register(fd, p, Edge); err != nil { // each beat is a new edge, so fd is never read
 		Close(fd)
 	}
 	return err
@@ -573,7 +575,7 @@ func (p *ticker) stop() {
 	}
 }
 
-// once ends the next sleep after that time. It replaces a beat that was set before.
+// once makes the ticker fire a single time, after the given duration, to end the next sleep. It cancels periodic beats.
 func (p *ticker) once(after time.Duration) error {
 	p.events, p.running = 0, false
 	return p.set(after, 0)

@@ -10,20 +10,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ring is an io_uring for socket calls that cannot sleep. One system call makes all calls that were added, and
-// they are done when it returns. See io_uring(7).
+// ring is an io_uring for socket calls that cannot block. A single system call performs all the calls that were added,
+// and they are complete when it returns. See io_uring(7).
 type ring struct {
 	fd    int
-	maps  [][]byte // shared with the kernel
+	maps  [][]byte // the memory mappings that are shared with the kernel
 	calls []ringCall
-	// buffers has the buffer of each call. The kernel gets its address as a number, which the runtime does not know.
-	// This pointer keeps the buffer alive, and off the stack, which may move.
+	// buffers points to the buffer of each call. The kernel gets the address as an integer, which the Go runtime does
+	// not track. The pointer keeps the buffer alive, and forces it onto the heap, because a stack may move.
 	buffers []*byte
-	added   uint32 // since the last run
+	added   uint32 // number of calls added since the last run
 
 	callTail, resultHead, resultTail *uint32
 	callMask, resultMask             uint32
-	results                          unsafe.Pointer // to the first of them
+	results                          unsafe.Pointer // the first ringResult of the completion queue
 }
 
 // ringCall is struct io_uring_sqe, as send and recv use it.
@@ -36,7 +36,7 @@ type ringCall struct {
 	buf    uint64
 	size   uint32
 	flags  uint32
-	number uint64 // comes back with the result
+	number uint64 // user_data: the kernel copies it to ringResult.number
 	_      [3]uint64
 }
 
@@ -64,8 +64,8 @@ const (
 	ringAtCalls    = 0x10000000
 )
 
-// newRing makes a ring for size calls at a time, a power of two. Old kernels, containers and careful
-// administrators refuse it.
+// newRing makes a ring for size calls at a time; size must be a power of two. It fails on old kernels, and where a
+// container or the administrator has disabled io_uring.
 func newRing(size uint32) (_ *ring, err error) {
 	var p ringSetup
 	fd, _, errno := unix.Syscall(unix.SYS_IO_URING_SETUP, uintptr(size), uintptr(unsafe.Pointer(&p)), 0)
@@ -95,12 +95,13 @@ func newRing(size uint32) (_ *ring, err error) {
 	r.resultHead, r.resultTail, r.resultMask = word(p.resultAt.head), word(p.resultAt.tail), *word(p.resultAt.mask)
 	r.results = unsafe.Pointer(word(p.resultAt.array))
 	for i := range p.calls {
-		*word(p.callAt.array + 4*i) = i // each place of the queue has its own call
+		*word(p.callAt.array + 4*i) = i // slot i of the submission queue always refers to calls[i]
 	}
 	return r, r.selfTest()
 }
 
-// selfTest sends a byte to itself. Before Linux 5.6 there are rings, but they do not work for sockets.
+// selfTest sends one byte through a socket pair by way of the ring. Kernels before Linux 5.6 have io_uring, but lack
+// its send and receive operations.
 func (r *ring) selfTest() error {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -145,11 +146,11 @@ func (r *ring) add(op uint8, fd int32, buf []byte, number int) {
 	r.added++
 }
 
-// maxFailed bounds how often run tries again, after a signal or without memory in the kernel.
+// maxFailed limits how often run retries io_uring_enter after a signal (EINTR) or a shortage of kernel memory (EAGAIN).
 const maxFailed = 100
 
-// run makes the calls, and tells done the result of each: what the system call returns, or -errno. After an
-// error, the calls without a result were not made, and the ring cannot be used any more.
+// run performs the added calls, and passes each result to done: the return value of the system call, or -errno. If run
+// returns an error, the calls without a result were not made, and the ring cannot be used any more.
 func (r *ring) run(done func(number int, result int32)) syscall.Errno {
 	atomic.StoreUint32(r.callTail, *r.callTail+r.added)
 	for left, fresh, failed := r.added, r.added, 0; left > 0; {

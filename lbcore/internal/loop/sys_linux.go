@@ -12,8 +12,8 @@ import (
 // The calls below cannot sleep, since every descriptor is non-blocking. They
 // return an errno of 0 for success.
 
-// Receive reads what a socket has. At the end of the stream, n and errno are 0. It does the same as Read,
-// without the kernel's detour through files.
+// Receive reads the available bytes from a socket. At the end of the stream, n and errno are 0. It does the same as
+// Read, but bypasses the kernel's file layer.
 func Receive(fd int, buf []byte) (n int, errno syscall.Errno) {
 	for {
 		r, _, e := unix.RawSyscall6(unix.SYS_RECVFROM, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(buf))), uintptr(len(buf)), unix.MSG_DONTWAIT, 0, 0)
@@ -41,8 +41,8 @@ func Read(fd int, buf []byte) (n int, errno syscall.Errno) {
 
 // Write sends as much of buf as the socket takes, without SIGPIPE.
 func Write(fd int, buf []byte) (n int, errno syscall.Errno) {
-	// The kernel adds to its last packet of up to 64 KiB, whatever LimitUnsent says. So a write of the size that goes
-	// with a small limit ends that packet.
+	// The kernel keeps appending to its last unsent packet, up to 64 KiB, regardless of the limit set by LimitUnsent.
+	// Writes of 4 to 20 KiB are the ones used with a small limit, so they end the packet with MSG_EOR.
 	if pieceSize < len(buf) && len(buf) < 20<<10 {
 		return send(fd, buf, unix.MSG_EOR)
 	}
@@ -84,7 +84,7 @@ func Waiting(fd int) bool {
 
 // Accept takes a connection from a listener, non-blocking and close-on-exec.
 func Accept(fd int) (conn int, from netip.AddrPort, errno syscall.Errno) {
-	var sa unix.RawSockaddrInet6 // the larger of the two
+	var sa unix.RawSockaddrInet6 // large enough for an IPv4 address too
 	size := uint32(unsafe.Sizeof(sa))
 	for {
 		r, _, e := unix.RawSyscall6(unix.SYS_ACCEPT4, uintptr(fd), uintptr(unsafe.Pointer(&sa)), uintptr(unsafe.Pointer(&size)), unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0, 0)
@@ -166,8 +166,8 @@ func Disconnect(fd int) syscall.Errno {
 	return errno
 }
 
-// ConnectUnix is Connect for the path of a Unix socket. Such a connection is made at once, or not at all.
-// errno is EAGAIN while the program that listens there has no room for another one.
+// ConnectUnix is Connect for the path of a Unix socket. Such a connection is made at once, or not at all. errno is
+// EAGAIN while the listener's backlog is full.
 func ConnectUnix(path string) (fd int, errno syscall.Errno) {
 	r, _, e := unix.RawSyscall(unix.SYS_SOCKET, unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if e != 0 {
@@ -190,14 +190,14 @@ func ConnectUnix(path string) (fd int, errno syscall.Errno) {
 	return fd, 0
 }
 
-// SetInt sets a socket option. It ignores errors, since the option matters too little.
+// SetInt sets an integer socket option. It ignores errors, so it is for options that the socket can work without.
 func SetInt(fd, level, option, value int) {
 	v := int32(value)
 	_, _, _ = unix.RawSyscall6(unix.SYS_SETSOCKOPT, uintptr(fd), uintptr(level), uintptr(option), uintptr(unsafe.Pointer(&v)), 4, 0)
 }
 
-// SocketError returns and clears the socket's pending error: the outcome of
-// Connect after its event.
+// SocketError returns and clears the socket's pending error. After the event that follows Connect, this is the result
+// of the connection attempt.
 func SocketError(fd int) syscall.Errno {
 	v, size := int32(0), uint32(4)
 	_, _, e := unix.RawSyscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_SOCKET, unix.SO_ERROR, uintptr(unsafe.Pointer(&v)), uintptr(unsafe.Pointer(&size)), 0)
@@ -207,7 +207,7 @@ func SocketError(fd int) syscall.Errno {
 	return syscall.Errno(v)
 }
 
-// unknownWindow stays in TCPInfo.Rcv_wnd before Linux 6.2.
+// unknownWindow is the value that tcpInfo presets in TCPInfo.Rcv_wnd. Kernels before Linux 6.2 do not overwrite it.
 const unknownWindow = 1<<32 - 1
 
 // tcpInfo is unix.GetsockoptTCPInfo without its allocation.
@@ -220,11 +220,11 @@ func tcpInfo(fd int) (info unix.TCPInfo, ok bool) {
 
 // Peer is what the kernel knows of the other end of a TCP connection.
 type Peer struct {
-	RTT            time.Duration // of a packet to the peer and back
-	Unacknowledged time.Duration // for how long it has acknowledged nothing although bytes wait for that; 0: none do
-	Probes         int           // sent since its last packet: see ProbePeer
-	SinceData      time.Duration // since it last sent data, whether or not that has been read
-	Answered       bool          // it has sent a byte
+	RTT            time.Duration // round-trip time
+	Unacknowledged time.Duration // time since the peer's last acknowledgement; 0 if no bytes await one
+	Probes         int           // number of probes sent since the peer's last packet; see ProbePeer
+	SinceData      time.Duration // time since the peer last sent data, whether or not that data has been read
+	Answered       bool          // the peer has sent at least one byte
 }
 
 // PeerOf returns the zero Peer for a socket that is not TCP.
@@ -235,7 +235,8 @@ func PeerOf(fd int) Peer {
 	}
 	p := Peer{RTT: time.Duration(info.Rtt) * time.Microsecond, Probes: int(info.Probes), Answered: info.Bytes_received > 0}
 	p.SinceData = time.Duration(info.Last_data_recv) * time.Millisecond
-	// Bytes that the peer has room for stay unsent if this host drops them, as by its firewall.
+	// If bytes stay unsent although the peer's window has room for them, this host is dropping them, for example in its
+	// firewall.
 	dropped := info.Notsent_bytes > 0 && info.Snd_wnd >= min(info.Notsent_bytes, info.Snd_mss)
 	if info.Unacked > 0 || dropped {
 		p.Unacknowledged = time.Duration(max(info.Last_ack_recv, 1)) * time.Millisecond
@@ -243,8 +244,8 @@ func PeerOf(fd int) Peer {
 	return p
 }
 
-// ProbePeer makes a socket of Connect send a keep-alive probe in each second of silence. It leaves it to the caller to
-// give up, for two minutes.
+// ProbePeer makes a socket from Connect send a keep-alive probe in each second of silence. The kernel then gives up
+// only after two minutes, so that the caller can decide when the peer is dead.
 func ProbePeer(fd int) {
 	SetInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, 0)
 	Keepalive{Idle: 1, Interval: 1, Probes: 120}.Set(fd)
@@ -253,7 +254,7 @@ func ProbePeer(fd int) {
 // Keepalive is how a TCP socket probes a silent peer.
 type Keepalive struct {
 	Idle, Interval int // seconds before the first probe, and between unanswered ones
-	Probes         int // how many may go unanswered
+	Probes         int // how many probes may go unanswered before the kernel drops the connection
 }
 
 // MaxProbes is the kernel's limit for Keepalive.Probes.
@@ -297,10 +298,11 @@ func Backlog(fd int) int {
 
 // SendQueue is what has become of the bytes that were written to a TCP socket.
 type SendQueue struct {
-	Acked int64 // by the peer, so far
-	// Undelivered is the rest. It is 0 if that is one segment on its first way, since a peer may delay that acknowledgement.
+	Acked int64 // number of bytes that the peer has acknowledged so far
+	// Undelivered is the number of bytes that are not acknowledged yet. It is 0 if they fit in one segment that has
+	// been sent and not retransmitted, since a peer may delay the acknowledgement of a single segment.
 	Undelivered int64
-	Stalled     time.Duration // for how long nothing was sent, or nothing acknowledged
+	Stalled     time.Duration // time since data was last sent or since the last acknowledgement, whichever is longer
 }
 
 // SendQueueOf returns the zero SendQueue for a socket that is not TCP.
@@ -370,8 +372,8 @@ func PeerAddr(fd int) netip.AddrPort {
 	return addrPort(&sa)
 }
 
-// PipeSize is what a Pipe holds, if the kernel grants it (an unprivileged user
-// gets 64 MiB in all), in bytes.
+// PipeSize is the capacity of a Pipe in bytes, if the kernel grants it. An unprivileged user gets 64 MiB for all pipes
+// together.
 const PipeSize = 1 << 20
 
 // Pipe moves bytes between sockets without copying them to the program and back. Fill it only while it is
@@ -396,16 +398,16 @@ func NewPipe() (*Pipe, syscall.Errno) {
 // Held is the number of bytes in the pipe.
 func (p *Pipe) Held() int { return p.held }
 
-// Fill takes at most most bytes from a socket. At the end of the stream, n and errno are 0. If n is less than
-// most, the socket may still have more.
+// Fill moves bytes from a socket into the pipe, up to the limit most. At the end of the stream, n and errno are 0. Even
+// if n is below the limit, the socket may have more to read.
 func (p *Pipe) Fill(fd int, most int64) (n int, errno syscall.Errno) {
 	n, errno = splice(fd, p.w, int(min(most, PipeSize)))
 	p.held += n
 	return n, errno
 }
 
-// Drain moves bytes from the pipe to a socket, as many as it takes. If some are left, the socket may still have
-// room.
+// Drain moves bytes from the pipe to a socket, as many as the socket accepts. Bytes that are left in the pipe do not
+// prove that the socket is full.
 func (p *Pipe) Drain(fd int) (n int, errno syscall.Errno) {
 	n, errno = splice(p.r, fd, p.held)
 	p.held -= n

@@ -2,7 +2,8 @@ package loop
 
 import "time"
 
-// The wheel's measures. If a timer is further away than one turn, each turn passes it once and leaves it.
+// The dimensions of the wheel. A timer that is more than one turn away stays in its slot, and is skipped once in each
+// turn until it is due.
 const (
 	tick      = 10 * time.Millisecond
 	wheelSize = 4096 // ticks in a turn: 41 s
@@ -11,8 +12,8 @@ const (
 // Expirer is told that its timer's deadline has passed.
 type Expirer interface{ Expired() }
 
-// Timer is a place in a Wheel, to be embedded in what it belongs to. The zero
-// value is not set.
+// Timer is an entry of a Wheel, meant to be embedded in the struct that owns it. The zero value is a timer that is not
+// set.
 type Timer struct {
 	next, prev *Timer
 	deadline   int64 // in ticks
@@ -26,12 +27,12 @@ func (t *Timer) Active() bool { return t.next != nil }
 // whatever the number of timers. Times are durations since an origin of the
 // caller's choice. It is not safe for concurrent use.
 type Wheel struct {
-	slots [wheelSize]Timer // heads of rings
-	now   int64            // ticks done
-	due   Timer            // head of the ring of those whose owners are being called
+	slots [wheelSize]Timer // each slot is the head of a circular list of timers
+	now   int64            // the last tick that has been processed
+	due   Timer            // head of the list of expired timers whose owners are about to be called
 }
 
-// NewWheel returns an empty wheel that stands at now.
+// NewWheel returns an empty wheel whose current time is now.
 func NewWheel(now time.Duration) *Wheel {
 	w := &Wheel{now: int64(now / tick)}
 	for i := range w.slots {
@@ -68,11 +69,10 @@ func (w *Wheel) Stop(t *Timer) {
 	t.next, t.prev, t.owner = nil, nil, nil
 }
 
-// Advance calls the owners of all timers whose deadline is at or before now.
-// They may set and stop any timer.
+// Advance calls the owners of all timers whose deadline is at or before now. The owners may set and stop any timer.
 func (w *Wheel) Advance(now time.Duration) {
 	target := int64(now / tick)
-	// After a long pause, one turn passes every timer.
+	// Even after a long pause, one turn is enough, because it visits every slot.
 	from := max(w.now+1, target-wheelSize+1)
 	for slot := from; slot <= target; slot++ {
 		w.now = max(w.now, slot)
@@ -81,10 +81,10 @@ func (w *Wheel) Advance(now time.Duration) {
 	w.now = max(w.now, target)
 }
 
-// expire first moves the due timers of a slot to a ring of their own. So their owners may set and stop any
-// timer.
+// expire calls the owners of the due timers in one slot. It first moves those timers to a separate list, so that an
+// owner can set and stop any timer without disturbing the iteration.
 func (w *Wheel) expire(head *Timer, target int64) {
-	due := &w.due // not a new one, which would be allocated at each tick
+	due := &w.due // a field, because a local list head would be allocated on the heap at each tick
 	due.next, due.prev = due, due
 	for t := head.next; t != head; {
 		next := t.next
@@ -104,8 +104,7 @@ func (w *Wheel) expire(head *Timer, target int64) {
 	}
 }
 
-// Each calls f with the owner of every timer that is set; f must set and stop
-// none.
+// Each calls f with the owner of every timer that is set. f must not set or stop any timer.
 func (w *Wheel) Each(f func(Expirer)) {
 	for i := range w.slots {
 		for t := w.slots[i].next; t != &w.slots[i]; t = t.next {
@@ -114,7 +113,7 @@ func (w *Wheel) Each(f func(Expirer)) {
 	}
 }
 
-// Next returns how long after now a timer may be due, at most limit.
+// Next returns the time from now until the next tick at which a timer may be due, but at most limit.
 func (w *Wheel) Next(now, limit time.Duration) time.Duration {
 	for slot := w.now + 1; ; slot++ {
 		wait := time.Duration(slot)*tick - now

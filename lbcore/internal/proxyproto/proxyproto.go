@@ -1,5 +1,6 @@
-// Package proxyproto reads and writes the header of the PROXY protocol, versions 1 and 2, by which one proxy
-// tells the next whose connection it is. It is sans-I/O: bytes in, values out.
+// Package proxyproto reads and writes the header of the PROXY protocol, versions 1 and 2, by which one proxy tells the
+// next the original addresses of a connection. It is sans-I/O: bytes in, values out. Section numbers in its comments
+// refer to the protocol's specification.
 //
 // A header must be complete and correct, or Parse returns an error. Read headers only from trusted proxies,
 // since their sender can claim any address.
@@ -22,11 +23,11 @@ const maxV1 = 107
 
 // Header is the content of a header.
 type Header struct {
-	// Local says that the sender speaks for itself, as in a health check, or knows no addresses. Then the
-	// addresses of the connection count.
+	// Local says that the sender opened the connection on its own behalf, as for a health check, or does not know the
+	// client's address. The receiver then uses the addresses of the connection itself.
 	Local bool
 	Src   netip.AddrPort // the client
-	Dst   netip.AddrPort // what it has connected to
+	Dst   netip.AddrPort // the address that the client connected to
 	TLS   bool           // the client came over TLS (version 2)
 }
 
@@ -44,8 +45,8 @@ var (
 	signature2 = []byte("\r\n\r\n\x00\r\nQUIT\n")
 )
 
-// Parse reads the header at the start of b, and returns its length. 0 without an error means that it needs more
-// bytes.
+// Parse reads the header at the start of b, and returns its length as n. If n is 0 and err is nil, the header is
+// incomplete and more bytes are needed.
 func Parse(b []byte) (h Header, n int, err error) {
 	switch {
 	case begins(b, signature1):
@@ -69,13 +70,13 @@ func parse1(b []byte) (h Header, n int, err error) {
 		return h, 0, ErrLong
 	case end < 0:
 		return h, 0, nil
-	case b[end-1] != '\r': // there is "PROXY " before it
+	case b[end-1] != '\r': // end is not 0, since b begins with "PROXY "
 		return h, 0, ErrVersion1
 	}
 	words := bytes.Split(b[len(signature1):end-1], []byte{' '})
 	n = end + 1
 	switch {
-	case string(words[0]) == "UNKNOWN": // whatever follows it (2.1)
+	case string(words[0]) == "UNKNOWN": // the rest of the line is ignored (section 2.1)
 		return Header{Local: true}, n, nil
 	case len(words) != 5:
 		return h, 0, ErrVersion1
@@ -88,7 +89,8 @@ func parse1(b []byte) (h Header, n int, err error) {
 	return Header{Src: src, Dst: dst}, n, nil
 }
 
-// address1 reads an address as version 1 writes it: in the family's canonical form, the port without zeros before it.
+// address1 parses an address and a port of version 1. The address must be of the given family, and the port must have
+// no leading zeros.
 func address1(family, addr, port []byte) (netip.AddrPort, bool) {
 	a, err := netip.ParseAddr(string(addr))
 	if err != nil || a.Zone() != "" {
@@ -164,7 +166,7 @@ func address2(body []byte, which, size int) netip.AddrPort {
 	return netip.AddrPortFrom(a.Unmap(), binary.BigEndian.Uint16(body[2*size+2*which:]))
 }
 
-// overTLS looks through the extensions (2.2).
+// overTLS reports whether the extensions (TLVs, section 2.2) in b say that the client connected over TLS.
 func overTLS(b []byte) (tls bool, err error) {
 	for len(b) > 0 {
 		if len(b) < 3 || len(b) < 3+int(binary.BigEndian.Uint16(b[1:])) {
@@ -229,7 +231,7 @@ func append2(dst []byte, four bool, h *Header) []byte {
 	if four {
 		family, length = tcp4, 2*4+4
 	}
-	const tlv = 3 + 5 // of TLS: client, verify
+	const tlv = 3 + 5 // length of the TLS extension: its type and length, then the fields client and verify
 	if h.TLS {
 		length += tlv
 	}
@@ -247,7 +249,7 @@ func append2(dst []byte, four bool, h *Header) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, h.Src.Port())
 	dst = binary.BigEndian.AppendUint16(dst, h.Dst.Port())
 	if h.TLS {
-		dst = append(dst, tlvSSL, 0, 5, clientSSL, 0, 0, 0, 1) // verify: not 0, no certificate was verified
+		dst = append(dst, tlvSSL, 0, 5, clientSSL, 0, 0, 0, 1) // a nonzero verify field: no certificate was verified
 	}
 	return dst
 }

@@ -4,11 +4,11 @@ package trace
 
 import "encoding/hex"
 
-// Context is what the field says.
+// Context is the content of the traceparent header field.
 type Context struct {
 	Trace   [16]byte
 	Span    [8]byte // the span of the request's sender
-	Sampled bool    // the sender has the trace recorded
+	Sampled bool    // the sender records this trace
 }
 
 // Len is the length of the field's value.
@@ -25,7 +25,7 @@ func Parse(v []byte) (c Context, ok bool) {
 		from []byte
 	}{{version[:], v[:2]}, {c.Trace[:], v[3:35]}, {c.Span[:], v[36:52]}, {flags[:], v[53:55]}} {
 		for _, b := range part.from {
-			if b >= 'A' && b <= 'F' { // hex.Decode takes them, the standard does not
+			if b >= 'A' && b <= 'F' { // hex.Decode accepts upper case, but the standard does not
 				return Context{}, false
 			}
 		}
@@ -33,8 +33,10 @@ func Parse(v []byte) (c Context, ok bool) {
 			return Context{}, false
 		}
 	}
-	later := version[0] > 0 // it may have more fields, after another "-"
-	if version[0] == 0xff || !later && len(v) > Len || later && len(v) > Len && v[Len] != '-' || c.Trace == [16]byte{} || c.Span == [8]byte{} {
+	later := version[0] > 0 // a version after 00 may have more fields, after another "-"
+	badSuffix := len(v) > Len && (!later || v[Len] != '-')
+	zeroID := c.Trace == [16]byte{} || c.Span == [8]byte{}
+	if version[0] == 0xff || badSuffix || zeroID {
 		return Context{}, false
 	}
 	c.Sampled = flags[0]&1 != 0
