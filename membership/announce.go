@@ -12,9 +12,14 @@ import (
 
 // Limits for announcements.
 const (
-	leaveGossip = 200 * time.Millisecond // for the goodbye: a tick of a balancer's gossip, most often, to three members, which pass it on
-	leaveEnd    = agentGossipInterval    // for the end of gossip: at least one tick of an agent
-	maxPushing  = 16                     // balancers that are informed at the same time
+	// leaveGossip is how long Leave waits for its goodbye to be gossiped. That usually includes one gossip tick of a
+	// balancer, which sends the goodbye to three members, and these pass it on.
+	leaveGossip = 200 * time.Millisecond
+	// leaveEnd is how long Leave then waits for memberlist's own leave message to be gossiped: at least one gossip tick
+	// of an agent.
+	leaveEnd = agentGossipInterval
+	// maxPushing is how many balancers pushToBalancers informs at the same time.
+	maxPushing = 16
 )
 
 // ErrNotTold means that some balancers could not be informed directly.
@@ -38,7 +43,8 @@ func (c *Cluster) SetMeta(ctx context.Context, meta Meta) error {
 	return c.announce(ctx, next, b, time.Nanosecond)
 }
 
-// announce replaces what this node says about itself by next, and waits up to gossip until memberlist has spread it.
+// announce makes next, whose encoding is b, this node's announcement, and sends it directly to the balancers. gossip
+// limits how long it waits for memberlist to spread the announcement. The caller must hold c.announcing.
 func (c *Cluster) announce(ctx context.Context, next announcement, b []byte, gossip time.Duration) error {
 	c.ownStatement = next
 	c.metaBytes.Store(&b)
@@ -46,10 +52,12 @@ func (c *Cluster) announce(ctx context.Context, next announcement, b []byte, gos
 	c.gossiped = gossiped
 	if !c.spawn(func() {
 		defer close(gossiped)
-		if earlier != nil { // its caller may have given up. Side by side, the older announcement could get the higher number
+		// The previous update may still be running if its caller gave up. Wait for it: if both ran concurrently,
+		// memberlist could give the older announcement the higher incarnation number.
+		if earlier != nil {
 			<-earlier
 		}
-		_ = c.ml.UpdateNode(gossip) // its only error means that gossip still goes on
+		_ = c.ml.UpdateNode(gossip) // fails only with a timeout, after which the gossip still goes on
 	}) {
 		return ErrClosed
 	}
@@ -149,7 +157,7 @@ func (c *Cluster) Leave(ctx context.Context) error {
 	bye := c.ownStatement
 	bye.seq++
 	bye.leaving = true
-	bye.meta.Tags = nil // so that it fits in any case
+	bye.meta.Tags = nil // so that the goodbye always fits into MaxMeta
 	b, err := bye.encode()
 	if err != nil {
 		return err
@@ -158,7 +166,7 @@ func (c *Cluster) Leave(ctx context.Context) error {
 	gone := make(chan struct{})
 	if !c.spawn(func() {
 		defer close(gone)
-		_ = c.ml.Leave(leaveEnd) // its only error means that gossip still goes on
+		_ = c.ml.Leave(leaveEnd) // fails only with a timeout, after which the gossip still goes on
 	}) {
 		return ErrClosed
 	}

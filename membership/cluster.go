@@ -21,10 +21,10 @@ import (
 // MaxPayload is the largest payload of [Cluster.Send] in bytes.
 const MaxPayload = 64 << 10
 
-// maxMessages is how many messages wait to be received.
+// maxMessages is how many direct messages may wait for the reader of [Cluster.Messages].
 const maxMessages = 256
 
-// Errors to branch on. All others only explain what is wrong.
+// Errors that callers can test for with errors.Is.
 var (
 	ErrMetaTooLarge    = errors.New("membership: meta is too large")
 	ErrPayloadTooLarge = errors.New("membership: payload is too large")
@@ -38,13 +38,15 @@ var (
 // Stats are counters since Open.
 type Stats struct {
 	BadMeta         uint64 // ignored messages about members with an invalid meta, name or address
-	RefusedNew      uint64 // ignored messages about unknown members: there were too many at once, or at one address
+	RefusedNew      uint64 // ignored messages about new members, because too many joined at once or at one address
 	BadMessages     uint64 // ignored direct messages that could not be decoded
-	DroppedMessages uint64 // messages dropped since they were not received
-	MergedEvents    uint64 // events dropped in favour of a newer one of the same member
-	Relayed         uint64 // answers brought back to others; see Relay
-	RefusedOrders   uint64 // commands refused: from an unknown member, for an earlier run, too many at once, or from a member that may not give them
-	RefusedRelays   uint64 // refused requests to carry a datagram, and answers that came unasked or too late
+	DroppedMessages uint64 // messages and user events dropped because their queue was full
+	MergedEvents    uint64 // events dropped in favour of a newer event about the same member
+	Relayed         uint64 // answers that this node has relayed back to other members; see Relay
+	// RefusedOrders counts refused commands: the sender was unknown or not authorized, the command was meant for an
+	// earlier run of this node, or too many commands ran at once.
+	RefusedOrders uint64
+	RefusedRelays uint64 // refused requests to relay a datagram, and relayed answers that came unasked or too late
 }
 
 // Cluster is this node's membership in the cluster, and its view of the others. Its methods are safe for concurrent
@@ -53,33 +55,35 @@ type Cluster struct {
 	cfg   Config
 	log   *slog.Logger
 	seeds []seed
-	wire  string         // own name on the wire
+	wire  string         // this node's wire name, by which memberlist knows this run; see newWireName
 	addr  netip.AddrPort // where others reach this node's gossip
 	ml    *memberlist.Memberlist
-	net   *socketTransport // nil with Config.Transport
+	net   *socketTransport // nil if Config.Transport replaces the sockets
 
-	stored  []netip.AddrPort // members of an earlier run
+	stored  []netip.AddrPort // the addresses in the snapshot that an earlier run has written
 	damaged []error          // see DamagedFiles
 
-	seedNames    atomic.Pointer[[]string] // the seeds as they were given
-	siteSignal   chan struct{}            // the seeds or the balancers have changed; capacity 1
-	metOtherSite atomic.Bool              // a join was refused, so the snapshot may be that site's
+	seedNames  atomic.Pointer[[]string] // the current seeds, unparsed
+	siteSignal chan struct{}            // wakes keepSite when the seeds or the balancers have changed; capacity 1
+	// metOtherSite is set once a join was refused because the other side belongs to another site (see site.go). The
+	// addresses in the snapshot may then belong to that site, too.
+	metOtherSite atomic.Bool
 
 	seedAddrs  seedAddrs
-	turnedAway strangers // by Config.Admit
-	strangers  strangers
+	turnedAway strangers // hosts that Config.Admit has recently kept out
+	strangers  strangers // hosts that have recently tried to join with a wrong gossip key, or without a key
 	streams    *connlimit.Limiter
 
-	metaBytes      atomic.Pointer[[]byte] // what memberlist announces
+	metaBytes      atomic.Pointer[[]byte] // this node's encoded announcement, which memberlist gossips
 	inbox          chan Message           // from delegate to Run
 	messages       chan Message           // from Run to the user
 	events         chan Event             // from Run to the user
-	wakeup         chan struct{}          // there are events in the queue; capacity 1
-	conflictSignal chan struct{}          // there may be a name conflict; capacity 1
+	wakeup         chan struct{}          // wakes deliverEvents when events are queued; capacity 1
+	conflictSignal chan struct{}          // wakes resolveConflicts when a name may have two live runs; capacity 1
 	tried          chan struct{}          // closed by triedOnce
 	reseed         chan []seed            // from SetSeeds to Run; capacity 1
-	suspectSignal  chan struct{}          // a balancer does not answer; capacity 1
-	changeSignal   chan struct{}          // a member may have come, gone or changed; capacity 1, for the rejoin loop
+	suspectSignal  chan struct{}          // wakes the rejoin loop when a balancer has missed a probe; capacity 1
+	changeSignal   chan struct{}          // wakes the rejoin loop when the member table may have changed; capacity 1
 	triedOnce      func()
 	ran            atomic.Bool
 
@@ -95,15 +99,15 @@ type Cluster struct {
 	userInbox  chan UserEvent // from delegate to Run
 	userEvents chan UserEvent // from Run to the user
 
-	relayRequests *relayRequests // what others carry for this node
-	relayServer   *relayServer   // what this node carries for others
-	probeServer   *relayServer   // the probes that it makes for others, within bounds of their own
+	relayRequests *relayRequests // tracks the datagrams that other members relay for this node
+	relayServer   *relayServer   // limits the datagrams that this node relays for other members
+	probeServer   *relayServer   // limits, separately, the probes that this node makes for a balancer's Verify
 
-	// announcing is the lock of the three fields below. Its holder waits for timers, which stand still in fake time while
-	// another goroutine waits for a mutex.
+	// announcing is the lock of the three fields below. It is a channel because its holder waits for timers, and the
+	// fake time of testing/synctest does not advance while another goroutine waits for a mutex.
 	announcing   chan struct{}
 	ownStatement announcement
-	gossiped     chan struct{} // closed when memberlist has taken over what was said last; nil: nothing was
+	gossiped     chan struct{} // closed when memberlist has taken the latest announcement; nil before the first announce
 	hasLeft      bool
 
 	mu     sync.Mutex // protects the following; taken after memberlist's node lock, never before
@@ -113,7 +117,7 @@ type Cluster struct {
 	vips   []netip.AddrPort // see learnVIPs
 	closed bool
 
-	verifying map[string]*verification // by wire name
+	verifying map[string]*verification // the verifications under way, by the agent's wire name; see Verify
 }
 
 // Open checks cfg, binds the sockets and starts memberlist (see the package's section on goroutines). It joins no other
@@ -156,7 +160,7 @@ func Open(cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// start binds and begins to gossip.
+// start binds the sockets and starts memberlist.
 func (c *Cluster) start() error {
 	logger := newLogger(c.log, c.markSuspect, &c.strangers, c.done)
 	conf := profile(c.wire, c.cfg.Meta.Role, c.ring.keys)
@@ -194,7 +198,8 @@ func (c *Cluster) start() error {
 	return nil
 }
 
-// create starts memberlist. The first announcement has the site already, since others may join at once.
+// create starts memberlist. It first adds this node's site (see site.go) to the announcement, because other members may
+// join, and compare sites, as soon as memberlist runs.
 func (c *Cluster) create(conf *memberlist.Config) (*memberlist.Memberlist, error) {
 	ip, _, err := conf.Transport.FinalAdvertiseAddr(conf.AdvertiseAddr, conf.AdvertisePort)
 	if err != nil {
@@ -212,7 +217,8 @@ func (c *Cluster) create(conf *memberlist.Config) (*memberlist.Memberlist, error
 
 // Run joins the seeds, rejoins lost members for as long as it runs, and delivers Events, Messages and UserEvents, until
 // ctx ends or Close. Then it closes these channels, and returns nil when all its goroutines have ended: at once after
-// Close, else within 3 s, if an attempt to join is under way. After Leave it only delivers. Call it once.
+// Close, else within 3 s, if an attempt to join is under way. After Leave it stops joining, but goes on delivering.
+// Call it once.
 func (c *Cluster) Run(ctx context.Context) error {
 	if c.ran.Swap(true) {
 		return errors.New("membership: Run was called twice")
@@ -273,7 +279,7 @@ func (c *Cluster) deliverEvents(ctx context.Context) {
 	}
 }
 
-// deliver passes on from one channel to another until ctx ends. Then it closes to.
+// deliver forwards values from one channel to the other until ctx ends. Then it closes the channel to.
 func deliver[T any](ctx context.Context, from <-chan T, to chan<- T) {
 	defer close(to)
 	for {
@@ -355,14 +361,15 @@ func (c *Cluster) logEvent(ev Event) {
 	case ev.Kind == EventUpdate:
 		c.log.Debug("member update", "name", m.Name, "addr", addr, "apps", m.Meta.Apps)
 	case !m.Self && m.Meta.Role == RoleAgent && c.cfg.Meta.Role == RoleAgent:
-		c.log.Debug("member "+ev.Kind.String(), "name", m.Name, "addr", addr, "role", m.Meta.Role) // which this module does not use
+		// An agent does not depend on other agents, so their coming and going is logged only at debug level.
+		c.log.Debug("member "+ev.Kind.String(), "name", m.Name, "addr", addr, "role", m.Meta.Role)
 	case !m.Self:
 		c.log.Info("member "+ev.Kind.String(), "name", m.Name, "addr", addr, "role", m.Meta.Role)
 	}
 }
 
-// markSuspect notes that the incarnation called wire has not answered this node. If it is a balancer, the rejoin loop tries its
-// address at once.
+// markSuspect records that the run with this wire name has not answered a probe of this node. If that run is a
+// balancer, the rejoin loop tries its address at once.
 func (c *Cluster) markSuspect(wire string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -376,7 +383,7 @@ func (c *Cluster) markSuspect(wire string) {
 	}
 }
 
-// markAlive notes that the incarnation called wire has answered this node.
+// markAlive records that the run with this wire name has answered a probe of this node.
 func (c *Cluster) markAlive(wire string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -413,9 +420,10 @@ func (c *Cluster) Self() Member {
 	return c.table.entries[c.cfg.Name].shown
 }
 
-// Events delivers what happens, in order; this node's own join comes first. No event is lost: they wait in a queue
-// until they are received. When 8192 wait, only the newest event of each member is kept (and its newest conflict), so
-// the number of members bounds the queue; Stats counts the others. The channel is closed when Run returns.
+// Events delivers the changes of members, in order; this node's own join comes first. Events wait in a queue until they
+// are received, so a slow reader loses none. But when 8192 wait, only the newest event of each member is kept (and its
+// newest conflict), so the number of members bounds the queue. Stats.MergedEvents counts the events dropped in this
+// way. The channel is closed when Run returns.
 func (c *Cluster) Events() <-chan Event { return c.events }
 
 // Messages delivers what others have sent with Send, in the order of arrival. At most 256 wait; more are dropped, and
@@ -434,25 +442,29 @@ func (c *Cluster) Stats() Stats {
 	return s
 }
 
-// joinState are the addresses that matter to the rejoin loop.
+// joinState is a summary of the member table, from which the rejoin loop decides which addresses to try.
 type joinState struct {
-	members         int                          // that are there, this node included
-	present         map[netip.AddrPort]bool      // whether a member is there; for the addresses that were asked for, and those of failed members
-	balancers       int                          // balancers that are there, without this node
-	confirmed       int                          // those of them that have answered this node's last probe
-	silent          []netip.AddrPort             // the others
-	unsynced        []netip.AddrPort             // those of them with which this node has not exchanged the state
-	failed          []netip.AddrPort             // a member failed there, and none is there now
-	failedBalancers []netip.AddrPort             // those of them that were balancers
-	failedAt        map[netip.AddrPort]time.Time // for each of failed, when the last member failed there
+	// present tells whether a member is present at an address. It covers only the addresses passed to
+	// Cluster.joinState, and the addresses of failed members.
+	present map[netip.AddrPort]bool
+
+	members         int                          // present members, this node included
+	balancers       int                          // present balancers, not counting this node
+	confirmed       int                          // present balancers that have answered this node's last probe
+	silent          []netip.AddrPort             // present balancers that have not answered the last probe
+	unsynced        []netip.AddrPort             // confirmed balancers with which this node has not exchanged its state yet
+	failed          []netip.AddrPort             // addresses at which a member has failed and no member is present now
+	failedBalancers []netip.AddrPort             // the addresses in failed that belonged to balancers
+	failedAt        map[netip.AddrPort]time.Time // for each address in failed, when the last member failed there
 }
 
-// settled reports whether a member is at addr and has answered this node.
+// settled reports whether a member is present at addr, and is not a balancer that has missed this node's last probe.
 func (p joinState) settled(addr netip.AddrPort) bool {
 	return p.present[addr] && !slices.Contains(p.silent, addr)
 }
 
-// joinState collects them from all members. It checks only the addresses in of for whether a member is there.
+// joinState summarizes the member table for the rejoin loop. The arguments are the addresses for which the caller wants
+// to know whether a member is present there.
 func (c *Cluster) joinState(of ...netip.AddrPort) joinState {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -517,14 +529,16 @@ func (c *Cluster) markSynced(addr netip.AddrPort) (known bool) {
 	return known
 }
 
-// identifyVIPOwner finds out which balancer is behind addr, a VIP at which this node has just exchanged its state with an
-// unknown balancer. It calls all balancers by their names at that address; only the right one answers. Otherwise this
-// node would exchange the whole state with it again, at its own address. It waits for identifyTimeout at most.
+// identifyVIPOwner finds out which balancer is behind addr, and marks that balancer as synced. addr is presumably a
+// VIP: this node has just exchanged its state there, but no member has that address. The function pings addr once with
+// each balancer's wire name, and memberlist answers only a ping with its own name. Without this step, this node would
+// exchange its whole state with the same balancer again, at the balancer's own address. The function waits for
+// identifyTimeout at most.
 func (c *Cluster) identifyVIPOwner(ctx context.Context, addr netip.AddrPort) {
 	ctx, found := context.WithTimeout(ctx, identifyTimeout)
 	balancers, _ := c.watched()
 	for _, b := range balancers {
-		go func() { // which ends by itself, as memberlist's own probes do
+		go func() { // the goroutine ends by itself when the ping times out, as memberlist's own probes do
 			if _, err := c.ml.Ping(b.wire, net.UDPAddrFromAddrPort(addr)); err == nil {
 				c.markSynced(b.addr)
 				found()
@@ -535,17 +549,17 @@ func (c *Cluster) identifyVIPOwner(ctx context.Context, addr netip.AddrPort) {
 	found()
 }
 
-// identifyTimeout is how long an answer may take from a balancer close to the agent.
+// identifyTimeout is how long identifyVIPOwner waits for an answer. That is enough for a balancer close to the agent.
 const identifyTimeout = 50 * time.Millisecond
 
-// maxEvents is how many events may wait before older ones of the same member are merged.
+// maxEvents is how many events may wait before the queue drops each member's older events; see eventQueue.merge.
 const maxEvents = 8192
 
-// eventQueue holds the events that were not received yet. The owner locks it.
+// eventQueue holds the events that the user has not received yet. Cluster.mu protects it.
 type eventQueue struct {
 	waiting []Event
 	merged  uint64
-	limit   int // merge when this many wait
+	limit   int // push calls merge when this many events wait
 }
 
 func newEventQueue() *eventQueue { return &eventQueue{limit: maxEvents} }
@@ -638,7 +652,8 @@ func (c *Cluster) Holds(keys [][]byte) bool {
 	return c.ring.holds(keys)
 }
 
-// Rebase says that Config.Keys of the next run will be these keys. That run then continues with the present gossip
-// keys, including later changes, if there is a RingFile. Without Rebase it would take the keys of its Config for newer
-// ones. After an error the present keys may not be kept.
+// Rebase tells the Cluster that the next run will be started with these keys as Config.Keys. If there is a RingFile,
+// that run then continues with the current gossip keys, including later changes to them. Without Rebase, the next run
+// would see that Config.Keys have changed, and would prefer them to the keys in the RingFile. After an error the
+// current keys may not have been stored.
 func (c *Cluster) Rebase(keys [][]byte) error { return c.ring.rebase(keys) }

@@ -18,8 +18,8 @@ import (
 )
 
 // The binary form of a member's announcement about itself: one version byte, then fields. Each field is a tag byte, the
-// length of the value (uvarint) and the value. Unknown tags are skipped, so newer members may add fields. If an older
-// member would misunderstand a change, it needs another version byte.
+// length of the value (uvarint) and the value. Unknown tags are skipped, so newer members may add fields. A change that
+// an older member would misunderstand needs a new version byte.
 const metaVersion = 2
 
 const (
@@ -33,9 +33,9 @@ const (
 	fieldConfig             // text
 	fieldLabels             // text
 	fieldSite               // see package siteid
-	fieldVIP                // as fieldAdvert; once per VIP
-	fieldReason             // index of an earlier app (one byte), text; once per app that has a Reason
-	fieldFailing            // index of an earlier app (one byte), App.Failing as in fieldAdvert
+	fieldVIP                // encoded like fieldAdvert; once per VIP
+	fieldReason             // index of an app already decoded (one byte), then its Reason; once per app that has a Reason
+	fieldFailing            // index of an app already decoded (one byte), then its Failing, encoded like fieldAdvert
 )
 
 const (
@@ -48,13 +48,15 @@ const (
 	flagWeightStated             // App.WeightStated
 )
 
-// announcement is what a member says about itself. Of the announcements of one run, the one with the highest seq counts,
-// however it arrived.
+// announcement is what a member says about itself. Among the announcements of one run, the one with the highest seq
+// counts, whether it arrived by gossip or directly.
 type announcement struct {
-	meta    Meta
-	site    siteid.ID
-	seq     uint64
-	leaving bool // goodbye: for memberlist's delegates, members that left and members that failed look the same
+	meta Meta
+	site siteid.ID
+	seq  uint64
+	// leaving marks the goodbye that Leave announces. It is needed because memberlist tells its delegates nothing that
+	// distinguishes a member that left from one that failed.
+	leaving bool
 }
 
 // encode returns the binary form, or an error such as ErrMetaTooLarge.
@@ -112,7 +114,7 @@ func appendFailing(b []byte, apps []App) []byte {
 
 // appendReasons appends as much of the apps' reasons as MaxMeta has room for.
 func appendReasons(b []byte, apps []App) []byte {
-	const head, more = 4, "…" // the tag, two bytes of length, and the index
+	const head, more = 4, "…" // head is the field's overhead: the tag, two bytes of length, and the index
 	for i, a := range apps {
 		text := a.Reason
 		if room := MaxMeta - len(b) - head; len(text) > room {
@@ -181,7 +183,8 @@ func addrBytes(a netip.AddrPort) []byte {
 	return binary.BigEndian.AppendUint16(a.Addr().Unmap().AsSlice(), a.Port())
 }
 
-// decodeAnnouncement decodes an announcement. It never panics, and accepts only what encode could have written.
+// decodeAnnouncement decodes an announcement. It never panics. Apart from unknown fields, which it skips, it accepts
+// only what encode could have written.
 func decodeAnnouncement(b []byte) (announcement, error) {
 	var s announcement
 	if len(b) > MaxMeta {
@@ -197,7 +200,8 @@ func decodeAnnouncement(b []byte) (announcement, error) {
 		if !ok {
 			return s, fmt.Errorf("meta ends within field %d", tag)
 		}
-		if int(tag) < len(seen) && tag != fieldTag && tag != fieldApp && tag != fieldVIP {
+		repeatable := tag == fieldTag || tag == fieldApp || tag == fieldVIP
+		if int(tag) < len(seen) && !repeatable {
 			if seen[tag] {
 				return s, fmt.Errorf("meta holds field %d twice", tag)
 			}
@@ -312,11 +316,10 @@ func cleanText(s string) bool {
 	return true
 }
 
-// maxName is the longest name of a member in bytes. Together with the run, the name on the wire has at most 128.
+// maxName is the longest name of a member in bytes. With the suffix for the run, a wire name has at most 128 bytes.
 const maxName = 64
 
-// checkName refuses names that could be confused with names on the wire, or that do not fit into a log line or a host
-// name.
+// checkName refuses names that could be confused with wire names, or that do not fit into a log line or a host name.
 func checkName(name string) error {
 	if name == "" {
 		return errors.New("name is empty")
@@ -334,13 +337,13 @@ func checkName(name string) error {
 	return nil
 }
 
-// newWireName returns the name on the wire for a run that starts now. Two random letters distinguish hosts that start
-// in the same millisecond.
+// newWireName returns the wire name for a run that starts now: the name by which memberlist knows that run. Two random
+// characters distinguish hosts that start in the same millisecond.
 func newWireName(name string, now time.Time) string {
 	return name + "#" + strconv.FormatInt(now.UnixMilli(), 36) + "-" + rand.Text()[:2]
 }
 
-// parseWireName splits a name on the wire into the member's name and the start of its run, in ms by that host's clock.
+// parseWireName splits a wire name into the member's name and the start of its run, in Unix ms by that host's clock.
 func parseWireName(wire string) (name string, start int64, err error) {
 	name, run, ok := strings.Cut(wire, "#")
 	if !ok || len(run) > 16 {
@@ -362,13 +365,13 @@ func parseWireName(wire string) (name string, start int64, err error) {
 const (
 	framePayload = 1
 	framePush    = 2
-	frameRelay   = 3 // a request to carry a datagram
-	frameAnswer  = 4 // the answer to that datagram
+	frameRelay   = 3 // a request to relay a datagram
+	frameAnswer  = 4 // the answer to a relayed datagram
 	frameCommand = 5 // a command
 	frameReport  = 6 // the result of a command
-	frameProbe   = 7 // a request to probe a member; the body is its wire name, also in the two results
-	frameAlive   = 8 // it has answered that probe
-	frameSilent  = 9 // it has not
+	frameProbe   = 7 // a request to probe a member; the body is that member's wire name, as in the next two kinds
+	frameAlive   = 8 // the member has answered the requested probe
+	frameSilent  = 9 // the member has not answered the requested probe
 )
 
 func encodeFrame(kind byte, wire string, body []byte) []byte {
@@ -393,11 +396,11 @@ func decodeFrame(b []byte) (kind byte, wire string, body []byte, err error) {
 	return b[0], string(from), body, nil
 }
 
-// relayHead is the length of the number before a relayed datagram or answer.
+// relayHead is the length of the request ID that precedes a relayed datagram or answer.
 const relayHead = 8
 
-// encodeRelay returns the body of a frameRelay: the question's number (8 bytes, big endian), the length (uvarint) and
-// the address in the form of a Meta, and the datagram.
+// encodeRelay returns the body of a frameRelay: the request ID (8 bytes, big endian), the length of the target address
+// (uvarint), that address encoded like fieldAdvert, and the datagram.
 func encodeRelay(id uint64, to netip.AddrPort, datagram []byte) []byte {
 	b := binary.BigEndian.AppendUint64(nil, id)
 	addr := addrBytes(to)
@@ -422,7 +425,7 @@ func decodeRelay(body []byte) (id uint64, to netip.AddrPort, datagram []byte, er
 	return binary.BigEndian.Uint64(body), to, datagram, nil
 }
 
-// encodeAnswer returns the body of a frameAnswer: the question's number and the answering datagram.
+// encodeAnswer returns the body of a frameAnswer: the request ID and the answering datagram.
 func encodeAnswer(id uint64, datagram []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, id), datagram...)
 }

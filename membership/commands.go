@@ -20,9 +20,9 @@ import (
 
 // Limits for commands between members.
 const (
-	commandTries    = 3               // how often one member is asked
-	commandTimeout  = 2 * time.Second // for its answer, each time
-	maxSending      = 32              // members asked at once
+	commandTries    = 3               // how many times a command is sent to a member that does not answer
+	commandTimeout  = 2 * time.Second // how long each try waits for the answer
+	maxSending      = 32              // members to which a command is being sent at once
 	maxExecuting    = 16              // commands carried out at once; more are dropped, and repeated by the sender
 	maxSeen         = 1024            // commands remembered, so that none is carried out twice
 	maxCommandError = 200             // bytes of an error's text
@@ -31,24 +31,24 @@ const (
 // The kinds of command.
 const (
 	cmdListKeys  = iota + 1 // no body
-	cmdAddKey               // the key
-	cmdUseKey               // a fingerprint
-	cmdRemoveKey            // a fingerprint
-	cmdEvent                // a user event
-	cmdAsk                  // a question, for the user of this package
-	cmdSigned               // one of the others, with a signature; see sign
+	cmdAddKey               // the body is the key
+	cmdUseKey               // the body is a key's fingerprint
+	cmdRemoveKey            // the body is a key's fingerprint
+	cmdEvent                // the body is a user event
+	cmdAsk                  // the body is a question for Config.Answer
+	cmdSigned               // the body is a command of another kind, with a signature; see sign
 )
 
-// command is a request of one member to one run of another. The run is part of it, and the receiver remembers its number.
-// So a recorded command cannot be repeated, nor sent to another member.
+// command is a request from one member to one run of another member. It names the target run, and the receiver
+// remembers its id. So an eavesdropper can neither replay a recorded command nor send it to another member.
 type command struct {
 	id     uint64
-	target string // wire name
+	target string // wire name of the run that is to carry out the command
 	op     byte
 	body   []byte
 }
 
-// encodeCommand returns the body of a frameCommand: the number (8 bytes, big endian), the length (uvarint) and the wire
+// encodeCommand returns the body of a frameCommand: the id (8 bytes, big endian), the length (uvarint) and the wire
 // name of the target, the kind, and its arguments.
 func encodeCommand(o command) []byte {
 	b := binary.BigEndian.AppendUint64(nil, o.id)
@@ -70,16 +70,16 @@ func decodeCommand(b []byte) (command, error) {
 // report is the answer to a command.
 type report struct {
 	id      uint64
-	errText string // why it was not carried out; empty: it was
+	errText string // why the command was not carried out; empty on success
 	body    []byte
 }
 
-// encodeReport returns the body of a frameReport: the number, the length (uvarint) and the text of the note, and the
-// body.
+// encodeReport returns the body of a frameReport: the command's id, the length (uvarint) and the text of the error, and
+// the report's body.
 func encodeReport(r report) []byte {
 	b := binary.BigEndian.AppendUint64(nil, r.id)
 	note := strings.Map(func(c rune) rune {
-		if unicode.IsControl(c) { // as between joined errors
+		if unicode.IsControl(c) { // such as the newline that errors.Join puts between errors
 			return ' '
 		}
 		return c
@@ -99,12 +99,13 @@ func decodeReport(b []byte) (report, error) {
 	return report{id: binary.BigEndian.Uint64(b), errText: string(note), body: body}, nil
 }
 
-// commands are this node's commands that wait for a report, and the commands of others that it has carried out.
+// commands tracks this node's commands that wait for a report, and the commands of other members that it has carried
+// out.
 type commands struct {
 	mu        sync.Mutex // protects the following
 	waiting   map[uint64]pendingCommand
-	seen      map[seenCommand]bool // true: it was carried out; false: it is under way
-	oldest    []doneCommand        // those that were carried out, in that order
+	seen      map[seenCommand]bool // true for a command that was carried out, false for one under way
+	oldest    []doneCommand        // the commands in seen that were carried out, oldest first
 	forgotten time.Time            // when the newest command that is no longer in seen was carried out
 	executing int
 }
@@ -115,7 +116,7 @@ type doneCommand struct {
 }
 
 type pendingCommand struct {
-	target string // the only one whose report counts
+	target string // wire name of the receiver; a report from any other run is ignored
 	report chan report
 }
 
@@ -128,7 +129,8 @@ func newCommands() *commands {
 	return &commands{waiting: map[uint64]pendingCommand{}, seen: map[seenCommand]bool{}}
 }
 
-// admit reports whether a command may be carried out now, and whether it was carried out before. Call done afterwards.
+// admit reports whether a command may be carried out now, and whether it was carried out before. If ok is true, the
+// caller must call done afterwards.
 func (o *commands) admit(s seenCommand) (ok, again bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -147,7 +149,7 @@ func (o *commands) done(s seenCommand, carriedOut bool) {
 	defer o.mu.Unlock()
 	o.executing--
 	switch {
-	case o.seen[s]: // and was before
+	case o.seen[s]: // the command was repeated, and is remembered already
 		return
 	case !carriedOut:
 		delete(o.seen, s)
@@ -168,7 +170,7 @@ func (o *commands) remembersSince(then time.Time) bool {
 	return then.After(o.forgotten)
 }
 
-// reported passes a report on to the call that waits for it, and reports whether there is one.
+// reported passes a report on to the call that waits for it, and returns whether such a call exists.
 func (o *commands) reported(wire string, r report) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -177,7 +179,7 @@ func (o *commands) reported(wire string, r report) bool {
 		return false
 	}
 	delete(o.waiting, r.id)
-	w.report <- r // there is room for one, and there is one
+	w.report <- r // never blocks: the channel has capacity 1, and only the first report gets here
 	return true
 }
 
@@ -189,7 +191,7 @@ type target struct {
 	node *memberlist.Node
 }
 
-// targets returns every run that is present except this one, sorted by name. If several runs have one name, it returns
+// targets returns every present run except this node's own, sorted by name. If several runs have one name, it returns
 // all of them.
 func (c *Cluster) targets() []target {
 	c.mu.Lock()
@@ -207,11 +209,11 @@ func (c *Cluster) targets() []target {
 	return all
 }
 
-// sendCommandToAll sends one command to each target, and calls with with each result, one call at a time.
+// sendCommandToAll sends one command to each target. It passes each result to the callback with, one call at a time.
 func (c *Cluster) sendCommandToAll(ctx context.Context, targets []target, op byte, body []byte, with func(i int, r report, err error)) {
 	var (
 		wg    sync.WaitGroup
-		mu    sync.Mutex // held while with runs
+		mu    sync.Mutex // serializes the calls of the callback
 		slots = make(chan struct{}, maxSending)
 	)
 	for i, t := range targets {
@@ -227,7 +229,8 @@ func (c *Cluster) sendCommandToAll(ctx context.Context, targets []target, op byt
 	wg.Wait()
 }
 
-// sendCommand sends t a command, and signs it if t demands that. The error says why it was not carried out.
+// sendCommand sends t a command, and sends it again with a signature if t demands one. The error says why the command
+// was not carried out.
 func (c *Cluster) sendCommand(ctx context.Context, t target, op byte, body []byte) (report, error) {
 	r, err := c.roundTrip(ctx, t, command{rand.Uint64(), t.wire, op, body})
 	if r.errText == ErrNotSigned.Error() && len(r.body) == challengeSize && c.cfg.SigningKey != nil {
@@ -244,7 +247,7 @@ func (c *Cluster) sendCommand(ctx context.Context, t target, op byte, body []byt
 	return r, errors.New(r.errText)
 }
 
-// roundTrip sends o to t, up to commandTries times, until t reports.
+// roundTrip sends o to t, up to commandTries times, until t answers with a report.
 func (c *Cluster) roundTrip(ctx context.Context, t target, o command) (report, error) {
 	w := pendingCommand{t.wire, make(chan report, 1)}
 	c.commands.mu.Lock()
@@ -284,11 +287,11 @@ func (c *Cluster) roundTrip(ctx context.Context, t target, o command) (report, e
 	return report{}, failed
 }
 
-// handleCommand carries out the command in body, the body of a frameCommand from the incarnation called wire, and reports. It does not
-// block.
+// handleCommand takes the body of a frameCommand from the run with this wire name. It carries out the command in a
+// goroutine, which sends a report back. It does not block.
 func (c *Cluster) handleCommand(wire string, body []byte) {
 	var signed *signature
-	o, err := decodeCommand(slices.Clone(body)) // body is memberlist's
+	o, err := decodeCommand(slices.Clone(body)) // memberlist may reuse body after this call
 	if err == nil {
 		o, signed, err = unwrap(o)
 	}
@@ -307,7 +310,7 @@ func (c *Cluster) handleCommand(wire string, body []byte) {
 		c.count(&c.stats.RefusedOrders)
 		return
 	}
-	name, _, _ := parseWireName(wire) // decodeFrame has checked it
+	name, _, _ := parseWireName(wire) // decodeFrame has validated the wire name
 	started := c.spawn(func() {
 		r, err := report{}, ErrNotSigned
 		if now := time.Now(); c.authorized(wire, o, signed, now) {
@@ -321,15 +324,17 @@ func (c *Cluster) handleCommand(wire string, body []byte) {
 		if err != nil {
 			r.errText = err.Error()
 		}
-		c.commands.done(s, err == nil && o.op != cmdAsk && o.op != cmdListKeys)        // a question may be asked again
-		_ = c.ml.SendReliable(back, encodeFrame(frameReport, c.wire, encodeReport(r))) // else it asks again
+		// Questions and key listings are not remembered, because a repeated one is simply answered again.
+		c.commands.done(s, err == nil && o.op != cmdAsk && o.op != cmdListKeys)
+		_ = c.ml.SendReliable(back, encodeFrame(frameReport, c.wire, encodeReport(r))) // if this fails, the sender retries
 	})
 	if !started {
 		c.commands.done(s, false)
 	}
 }
 
-// commandSender returns the incarnation called wire, if it is present, and the role that it claims.
+// commandSender returns the node of the run with this wire name, and the role that it claims. The node is nil unless
+// the run is present and is not this node.
 func (c *Cluster) commandSender(wire string) (*memberlist.Node, Role) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -340,7 +345,8 @@ func (c *Cluster) commandSender(wire string) (*memberlist.Node, Role) {
 	return r.node(), r.announced.meta.Role
 }
 
-// execute carries out a command of the member called from. again means that it was carried out before.
+// execute carries out a command of the member called from. again means that the command was carried out before, so it
+// must not take effect a second time.
 func (c *Cluster) execute(from string, role Role, o command, again bool) (report, error) {
 	if o.op == cmdEvent {
 		if again {
@@ -374,7 +380,7 @@ func (c *Cluster) Ask(ctx context.Context, name string, question []byte) ([]byte
 }
 
 // AskAt is like Ask, but returns ErrUnknownMember unless the member is at addr. Any member can claim a name, but only a
-// host that receives the traffic to addr can answer. The zero addr stands for any.
+// host that receives the traffic to addr can answer. The zero addr matches any address.
 func (c *Cluster) AskAt(ctx context.Context, name string, addr netip.AddrPort, question []byte) ([]byte, error) {
 	if len(question) > MaxQuestion {
 		return nil, fmt.Errorf("%w: %d bytes exceed a request's limit of %d", ErrPayloadTooLarge, len(question), MaxQuestion)
@@ -393,7 +399,8 @@ func (c *Cluster) AskAt(ctx context.Context, name string, addr netip.AddrPort, q
 	return r.body, nil
 }
 
-// Encrypted reports whether this member's gossip is encrypted, and with it questions and answers.
+// Encrypted reports whether this member's gossip is encrypted. If so, the questions and answers of Ask are encrypted,
+// too.
 func (c *Cluster) Encrypted() bool { return c.ring.keys != nil }
 
 // targetOf returns the present run of the member called name.
@@ -433,19 +440,19 @@ func (c *Cluster) answer(from string, question []byte) ([]byte, error) {
 // Bounds of a user event.
 const (
 	MaxEventPayload = 8 << 10 // bytes
-	maxUserEvents   = 256     // that wait to be received
+	maxUserEvents   = 256     // events that may wait for the reader of UserEvents
 )
 
 // UserEvent is an event that a user has sent to the whole cluster.
 type UserEvent struct {
-	Name    string // as a member's name: 1 to 64 letters, digits, '.', '_' and '-'
-	Payload []byte // at most MaxEventPayload bytes; what it means is the user's
-	From    string // the member that sent it, by its own announcement
+	Name    string // 1 to 64 letters, digits, '.', '_' and '-', like a member's name
+	Payload []byte // at most MaxEventPayload bytes; this package does not interpret it
+	From    string // the name that the sending member claims
 }
 
-// Broadcast sends a user event directly by TCP to every present member, including this one. It repeats that until each
-// has accepted it; no member accepts it twice. After 6 s at most, or when ctx ends, it returns how many have it, and
-// an error that names the others.
+// Broadcast sends a user event directly by TCP to every present member, including this one. It tries each member up to
+// three times; no member accepts the event twice. It returns how many members have the event, and an error that names
+// the others. Members that do not answer delay the return by 6 s for every 32 of them, unless ctx ends first.
 func (c *Cluster) Broadcast(ctx context.Context, name string, payload []byte) (int, error) {
 	if err := checkName(name); err != nil {
 		return 0, fmt.Errorf("membership: event %w", err)
@@ -475,7 +482,7 @@ func (c *Cluster) Broadcast(ctx context.Context, name string, payload []byte) (i
 // learns. The channel is closed when Run returns.
 func (c *Cluster) UserEvents() <-chan UserEvent { return c.userEvents }
 
-// queueUserEvent queues a user event.
+// queueUserEvent decodes a user event and queues it for UserEvents. It fails if the queue is full.
 func (c *Cluster) queueUserEvent(from string, body []byte) error {
 	name, payload, err := decodeUserEvent(body)
 	if err != nil {

@@ -27,28 +27,33 @@ type Config struct {
 	Name string
 
 	// Bind is the address and port to listen on, TCP and UDP. The zero value means 0.0.0.0:7946, or [::]:7946 (both
-	// families) if the advertised address is IPv6. A port without an address gets that address. For an address with port 0,
-	// the kernel chooses a port.
+	// families) if the advertised address is IPv6. If only the port is set, the address is chosen in the same way. For
+	// an address with port 0, the kernel chooses a port.
 	Bind netip.AddrPort
 
-	// AnyPort takes a free port if that of Bind is taken. It is for members that are no seeds.
+	// AnyPort makes Open use a free port if the port of Bind is taken. It is for members that nobody uses as a seed.
 	AnyPort bool
 
-	// Advertise is the address that others use to reach this member. If it is not set, the first of these is taken: the
-	// address in Bind; an address of this host that is among Seeds; the one on the network of the first of Near; the
-	// one that the kernel would use as the source for the first seed that is an IP address (nothing is sent), or, if
-	// this host is on several networks, for one of the first three seeds that are names, each of which must be known
-	// within 2 s; the first private or global address of an interface that is up, IPv4 first. An address with a
-	// full-length prefix, such as a VIP, is taken only if there is no other.
+	// Advertise is the address that others use to reach this member. If it is not set, the first of these is taken:
+	//
+	//  1. The address in Bind.
+	//  2. An address of this host that is among Seeds.
+	//  3. This host's address on the network of an address in Near, in the order of Near.
+	//  4. The source address that the kernel would use for the first seed that is an IP address (nothing is sent).
+	//  5. If this host is on several networks, the source address for one of the first three seeds that are names.
+	//     Each name must resolve within 2 s.
+	//  6. The first private or global address of an interface that is up, IPv4 first.
+	//
+	// An address with a full-length prefix, such as a VIP, is taken only if there is no other.
 	Advertise netip.Addr
 
 	// Near are addresses on the networks on which this member should be reached, such as a balancer's VIPs. Default
 	// none.
 	Near []netip.Addr
 
-	// VIPs are those of a balancer. Two clusters with the same keys do not merge if their balancers share no VIP, and no
-	// host among their own addresses and their Seeds. This takes up to 260 bytes of MaxMeta. Default none: the keys alone
-	// decide.
+	// VIPs are a balancer's virtual IP addresses. They identify its site: two clusters with the same keys do not merge
+	// if their balancers share no VIP, and also no host among their own addresses and their Seeds. Announcing the site
+	// takes up to 260 bytes of MaxMeta. Default none: the keys alone decide who may join.
 	VIPs []netip.Addr
 
 	// Seeds are the addresses of other members: "IP", "IP:port", "name" or "name:port" (default port DefaultPort). A
@@ -59,16 +64,18 @@ type Config struct {
 	// all decrypt. Without keys gossip is not encrypted. See [Cluster.AddKey] for how they are changed while members
 	// run.
 	Keys [][]byte
-	// Admit says which hosts may take part besides the Seeds. It is for a cluster without Keys. Connections and datagrams
-	// of other hosts are dropped, and a balancer also ignores what members say about them. An agent admits the members
-	// that it hears of, and admits everybody unless Admit accepts one of its balancers. Admit is called for each datagram,
-	// from several goroutines, and must not call the Cluster. A Transport has to check sources itself. Default: all hosts may.
+
+	// Admit says which hosts may take part besides the Seeds. It is for a cluster without Keys. Connections and
+	// datagrams of other hosts are dropped, and a balancer also ignores gossip about those hosts. An agent additionally
+	// admits every member that it has heard of. If Admit accepts none of the agent's balancers, the agent admits
+	// everybody. Admit is called for each datagram, from several goroutines, and must not call the Cluster. A custom
+	// Transport has to check source addresses itself. Default: all hosts may take part.
 	Admit func(netip.Addr) bool
 
-	// RingFile keeps changed keys for the next run. The next run uses them in place of Keys, unless it is given other
-	// Keys than this one: then the operator has changed them, and those count. The file must be open for reading and
-	// writing, and only its owner should be able to read it. The caller closes it after Close. Default none: the next
-	// run starts with Keys.
+	// RingFile stores the gossip keys for the next run when they are changed at run time. The next run uses the stored
+	// keys in place of Keys, unless its Keys differ from this run's: then the operator has changed Keys, and they take
+	// precedence. The file must be open for reading and writing, and only its owner should be able to read it. The
+	// caller closes it after Close. Default none: the next run starts with Keys.
 	RingFile *os.File
 
 	// Meta is what this member first says about itself; see [Cluster.SetMeta].
@@ -77,7 +84,7 @@ type Config struct {
 	// RejoinInterval sets the pauses between attempts to join. Default 1 s, at least 100 ms. While no other balancer
 	// answers, the seeds, and balancers that are silent or were found dead, are tried at least four times in this
 	// interval. Otherwise the pause grows to ten times the interval for seeds. For other members that were found dead
-	// it goes on growing: to a minute between balancers, and else to an hour.
+	// it goes on growing: to a minute if a balancer tries to reach a balancer, and otherwise to an hour.
 	RejoinInterval time.Duration
 
 	// Snapshot is a file in which Run keeps the addresses of up to 32 members, balancers first. It is replaced as a
@@ -100,28 +107,29 @@ type Config struct {
 	// asks gets the first 200 bytes of an error. Default: no question is answered.
 	Answer func(from Member, question []byte) ([]byte, error)
 
-	// TrustedKeys returns the public keys of the balancers. If there are any, this member changes its gossip keys, accepts
-	// a user event, and answers a question that NeedsSignature only if one of them has signed that command for it.
-	// Default none: the gossip key is enough.
+	// TrustedKeys returns the public keys of the balancers. If there are any, some commands must be signed with one of
+	// these keys, and for this member: changes of the gossip keys, user events, and questions for which NeedsSignature
+	// is true. Default none: the gossip key is enough.
 	TrustedKeys func() []ed25519.PublicKey
 
 	// SigningKey returns the key with which this member signs commands for members that have TrustedKeys. Default
-	// none: they refuse with ErrNotSigned.
+	// none: those members refuse with ErrNotSigned.
 	SigningKey func() ed25519.PrivateKey
 
-	// NeedsSignature reports whether a question changes this member. It may arrive more than once, for up to 12 s.
-	// Default: none does.
+	// NeedsSignature reports whether a question of [Cluster.Ask] changes this member, and must therefore be signed.
+	// Such a question may arrive more than once, for up to 12 s. Default: no question needs a signature.
 	NeedsSignature func(question []byte) bool
 
-	// Transport replaces the sockets, in tests. It then deals with Bind and Advertise.
+	// Transport replaces the sockets, in tests. Bind and Advertise are then ignored, and the Transport supplies the
+	// address.
 	Transport memberlist.NodeAwareTransport
 
 	// Resolve replaces the system's resolver, in tests.
 	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
 
-	// Exchange replaces the socket with which this member carries a datagram for another one (see [Cluster.Relay]), in
-	// tests. It sends datagram to to, and returns the first one that comes back from there, or an error when ctx has
-	// ended.
+	// Exchange replaces the socket with which this member relays a datagram for another member (see [Cluster.Relay]),
+	// in tests. It sends datagram to the address to, and returns the first datagram that comes back from there, or an
+	// error when ctx has ended.
 	Exchange func(ctx context.Context, to netip.AddrPort, datagram []byte) ([]byte, error)
 
 	// Log receives all log lines, also those of memberlist. Default slog.Default().
@@ -193,16 +201,17 @@ func (cfg *Config) chooseAddrs() error {
 
 // Values that differ from memberlist's LAN profile, and their consequences.
 const (
-	// A probe every half second. The direct path has 200 ms for the answer, the others have the rest. Each probe wakes
-	// both sides, and most of what an idle balancer costs is such wake-ups. Nothing urgent waits for a probe: adverts
-	// show that a balancer is dead, and health checks that an app is.
+	// A balancer sends a probe every half second. The direct probe has 200 ms for its answer, and the indirect probes
+	// through other members have the rest of the interval. Each probe wakes both sides, and such wake-ups are most of
+	// what an idle balancer costs. Nothing urgent depends on a probe: the election's adverts show that a balancer is
+	// dead, and health checks show that an app is dead.
 	probeInterval = 500 * time.Millisecond
 	probeTimeout  = 200 * time.Millisecond
 
 	// Suspicion lasts suspicionMult x max(1, log10(members)) x probeInterval: 1 s for up to ten members. In this time
-	// the suspect can object. So a crash is noticed after 2 to 2.5 s (three members, 100 runs in fake time), and a
-	// process counts as dead only if it stands still for that long. With a higher suspicionMult, suspicion lasts up to
-	// six times as long until others confirm it.
+	// the suspect can refute the suspicion. So a crash is noticed after 2 to 2.5 s (three members, 100 runs in fake
+	// time), and a stalled process counts as dead only if it stalls for that long. With a higher suspicionMult,
+	// memberlist would let a suspicion last up to six times as long, until other members confirm it.
 	suspicionMult = 2
 
 	// Gossip is sent every 250 ms, to three members each time. A tick without news sends nothing, but wakes the process.
@@ -212,12 +221,16 @@ const (
 	// of 4 was sometimes not enough for three members and a dead one.)
 	retransmitMult = 6
 
-	// There may be hundreds of agents on few processors, which join at once. The cost of what each of them repeats
-	// grows with the square of their number. An agent that gets no processor for longer than a probe waits is
-	// suspected, which causes two more messages to all, and slows down others. Agents send their own news directly to
-	// balancers, so they need less gossip: three times log10(members) messages each, in ticks of half a second, and a
-	// probe every two seconds, which may take that long, by other paths after the first half second. They give a member
-	// up late, which only a crowd without balancers needs. They check more often whether the balancers live (see watch).
+	// Agents gossip and probe less than balancers. Hundreds of agents may share a few processors and join at once, and
+	// the cost of the gossip that each agent passes on grows with the square of their number. An agent that gets no
+	// processor for longer than the probe timeout is suspected. That causes two more messages to all members, which
+	// slows down further agents.
+	//
+	// Agents can afford less gossip because they send their own news directly to the balancers. An agent sends each
+	// message three times log10(members) times, in ticks of half a second. It probes every two seconds; a probe may
+	// take that long, and goes through other members after the first half second. An agent is slow to declare a member
+	// dead, since its verdict is needed only in a cluster without balancers. It checks more often whether the balancers
+	// are alive (see watch).
 	agentRetransmitMult = 3
 	agentGossipInterval = 500 * time.Millisecond
 	agentProbeInterval  = 2 * time.Second
@@ -252,7 +265,7 @@ func profile(wire string, role Role, keys *memberlist.Keyring) *memberlist.Confi
 	}
 	conf.PushPullInterval = pushPullInterval
 	conf.TCPTimeout = streamTimeout
-	conf.EnableCompression = false // a state is small, and uncompressed data cannot explode
+	conf.EnableCompression = false // the state is small, and without compression there are no decompression bombs
 	conf.Keyring = keys
 	return conf
 }
@@ -260,10 +273,11 @@ func profile(wire string, role Role, keys *memberlist.Keyring) *memberlist.Confi
 // lookupTime limits how long to wait for the names of seeds, if the choice of the advertised address depends on them.
 const lookupTime = 2 * time.Second
 
-// hostNetwork are the facts, besides the Config, on which the choice of an address depends.
+// hostNetwork holds the facts about this host on which, besides the Config, the choice of the advertised address
+// depends.
 type hostNetwork struct {
-	own     []netip.Prefix                             // of the interfaces that are up
-	source  func(to netip.AddrPort) (netip.Addr, bool) // from which the kernel would talk to it
+	own     []netip.Prefix                             // the addresses of the interfaces that are up
+	source  func(to netip.AddrPort) (netip.Addr, bool) // returns the source address that the kernel would use for to
 	resolve func(seed) ([]netip.AddrPort, error)
 }
 
@@ -324,7 +338,7 @@ func (s hostNetwork) named(seeds []string) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// near returns this host's address on the network of one of the vips, the first that has one.
+// near returns this host's address on the network of a VIP. It takes the first of vips on whose network this host is.
 func (s hostNetwork) near(vips []netip.Addr) (netip.Addr, bool) {
 	for _, vip := range vips {
 		for _, p := range s.own {
@@ -337,7 +351,8 @@ func (s hostNetwork) near(vips []netip.Addr) (netip.Addr, bool) {
 }
 
 // toSeeds returns the source address that the kernel would use for the first seed for which that address is plausible.
-// It looks names up only if the answer depends on them, since a name may not be known yet, and everything waits for it.
+// It looks up seeds that are names only if no other seed decides and the host is on several networks, because a name
+// may not resolve yet, and Open waits for the lookup.
 func (s hostNetwork) toSeeds(seeds []string) (netip.Addr, bool) {
 	var names []seed
 	for _, text := range seeds {
@@ -369,7 +384,7 @@ func (s hostNetwork) toSeeds(seeds []string) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// maxNamesLookedUp limits how long the choice may take, since each name may take lookupTime.
+// maxNamesLookedUp limits how many names toSeeds looks up, since each lookup may take lookupTime.
 const maxNamesLookedUp = 3
 
 // networks counts the networks on which this host could be reached.
@@ -427,7 +442,7 @@ func bestOf(own []netip.Prefix) (netip.Addr, bool) {
 // hostAddrs returns the addresses of all interfaces that are up.
 func hostAddrs() ([]netip.Prefix, error) { return addrsOf(func(net.Interface) bool { return true }) }
 
-// addrsOf is hostAddrs for some interfaces.
+// addrsOf returns the addresses of the interfaces that are up and that wanted accepts.
 func addrsOf(wanted func(net.Interface) bool) ([]netip.Prefix, error) {
 	ifs, err := net.Interfaces()
 	if err != nil {
@@ -446,8 +461,8 @@ func addrsOf(wanted func(net.Interface) bool) ([]netip.Prefix, error) {
 // seed is an address, or a name that means all its addresses.
 type seed struct {
 	text string
-	addr netip.AddrPort // if it is an address
-	host string         // else
+	addr netip.AddrPort // set if the seed is an IP address
+	host string         // set, with port, if the seed is a name
 	port uint16
 }
 

@@ -10,10 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// datagrams sends and receives by raw system calls, since most of what an idle member does is to answer datagrams.
+// datagrams sends and receives UDP datagrams by raw system calls, which cost less than the calls of package net. That
+// matters because answering datagrams is most of what an idle member does.
 type datagrams struct {
 	raw   syscall.RawConn
-	only4 bool // the socket is of IPv4
+	only4 bool // the socket's family is AF_INET, not AF_INET6
 }
 
 func newDatagrams(c *net.UDPConn) (datagrams, error) {

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 )
 
-// datagrams sends and receives.
+// datagrams sends and receives UDP datagrams through package net. Linux has a cheaper version.
 type datagrams struct{ conn *net.UDPConn }
 
 func newDatagrams(c *net.UDPConn) (datagrams, error) { return datagrams{c}, nil }

@@ -13,7 +13,7 @@
 //	defer c.Close()
 //	go c.Run(ctx)
 //	…
-//	err = c.Leave(ctx) // otherwise the others take it for failed
+//	err = c.Leave(ctx) // otherwise the other members consider this one failed
 //
 // A balancer has [RoleBalancer], and reads the whole list again after each event:
 //
@@ -34,15 +34,18 @@
 // # Terms
 //
 //   - A member is one process in the cluster. It is a balancer, or an agent that announces the apps of its host.
-//   - A seed is the address of a member through which another one joins.
-//   - A member is present while it is alive or suspect. Afterwards it has failed, or has left in order.
-//   - A run is one life of a member's process. A member keeps its name from run to run.
+//   - A seed is the address of a member through which a new member joins the cluster.
+//   - A member is present while it is alive or suspect. Otherwise it has failed, or has left gracefully.
+//   - A run is one life of a member's process. A member keeps its name from run to run. The code also calls a run
+//     an incarnation.
+//   - A site is one installation of a cluster. A cloned cluster has the same keys, but is another site; see Config.VIPs.
 //   - A gossip key encrypts all messages. A balancer's signing key proves who has sent a command.
-//   - An advert is a heartbeat of package election. Members only publish where a balancer receives them, and relay them.
+//   - An advert is a heartbeat of package election. This package only publishes the address at which a balancer
+//     receives adverts, and relays datagrams to that address.
 //
 // # Methods by task
 //
-// Most programs need only the first two lines of these methods of [Cluster].
+// Most programs need only the first two groups of these methods of [Cluster].
 //
 //   - Take part: [Cluster.Run], [Cluster.SetMeta], [Cluster.Leave], [Cluster.Close].
 //   - Observe: [Cluster.Events], [Cluster.Members], [Cluster.Self], [Cluster.SeedsTried], [Cluster.Stats].
@@ -54,52 +57,52 @@
 // # Guarantees
 //
 //   - Members can start in any order, and a partition heals by itself: [Cluster.Run] always goes on trying the seeds and
-//     the members that it has known. (memberlist alone never rejoins after a partition.) Config.Snapshot keeps them for
-//     the next run.
+//     the members that it has known. (memberlist alone never rejoins after a partition.) Config.Snapshot keeps the
+//     addresses of those members for the next run.
 //   - [Cluster.Events] arrive in order, and none is lost. Its comment explains how the queue is bounded.
 //   - A change of Meta goes to every balancer directly by TCP, and also to all members by gossip. Each member also
 //     exchanges its whole state with each balancer once by TCP, so that a balancer's list does not depend on a few UDP
 //     packets.
-//   - An agent asks its balancers a few times a second whether they live (less often in a large cluster), and returns to
-//     the seeds and the VIPs when none answers.
-//     It rarely probes other agents, so hundreds of agents cost each other little. Only
-//     balancers try to reach an agent that was found dead, as long as one of them is there.
+//   - An agent probes its balancers a few times a second (less often in a large cluster), and tries the seeds and the
+//     VIPs again when no balancer answers. It rarely probes other agents, so hundreds of agents cost each other little.
+//     As long as a balancer answers, agents leave it to the balancers to reach an agent that was found dead.
 //   - A balancer with a reason to doubt an agent need not wait for gossip: [Cluster.Verify] finds out within a second.
 //   - A member that starts again under its old name is the same member, at its old or at a new address. Two live members
 //     with one name are a conflict: both get an Event, and log an error.
 //   - A copy of a cluster stays apart from the original, though it has the same keys and snapshot: see Config.VIPs.
-//   - If the path from a node to a balancer is broken, other members carry datagrams for it ([Cluster.Relay]): only to the
-//     advert addresses of balancers, and within bounds.
+//   - If the path from a node to a balancer is broken, other members relay the node's datagrams ([Cluster.Relay]). They
+//     relay only to the advert addresses of balancers, and at a limited rate.
 //   - Gossip keys can be replaced while all members stay: [Cluster.AddKey], [Cluster.UseKey], [Cluster.RemoveKey]. A key is
 //     used only when every member has it, and only its fingerprint is ever shown.
-//   - An event of the user reaches every member exactly once: [Cluster.Broadcast].
+//   - A user-defined event reaches every member exactly once: [Cluster.Broadcast].
 //   - A member can ask another one and gets the answer by TCP: [Cluster.Ask].
 //   - No message from a hostile or newer member crashes this one. Messages that cannot be decoded are counted and ignored.
 //
 // # Goroutines
 //
 // Open binds the sockets and starts memberlist, whose goroutines end with Close. All goroutines of this package belong
-// to Run, which returns when they have ended. There are two exceptions. memberlist knows no contexts, so a Send,
-// SetMeta, Join or Leave whose context has ended continues for up to 3 s, and Close waits for it, as for a Verify. A ping under way ends
-// within half a second. Without Run, others can join this Cluster, but it does not join others, delivers nothing and
-// carries nothing.
+// to Run, which returns when they have ended. There are two exceptions. First, memberlist takes no contexts, so a Send,
+// SetMeta, Join or Leave whose context has ended continues in the background for up to 3 s. Close waits for these
+// calls, and for a running Verify. Second, a ping that is under way ends by itself within half a second. Without Run,
+// other members can join this Cluster, but it joins nobody, delivers nothing on its channels and relays no datagrams.
 //
 // # Security
 //
-// A host that has the gossip key can announce itself in any role, and declare other members dead. Without a key, every
-// host can that Config.Admit lets in. Therefore:
+// A host that has the gossip key can announce itself in any role, and declare other members dead. If there is no key,
+// every host that Config.Admit lets in can do so. Therefore:
 //   - A member with Config.TrustedKeys changes its keys and accepts user events only if the command is signed. Without
-//     them it obeys every member that claims to be a balancer. [Cluster.Send] and answers are never signed.
+//     TrustedKeys it obeys every member that claims to be a balancer. [Cluster.Send] and answers are never signed.
 //   - This package does not decide which balancer is active. Package election has its own key.
-//   - The code that fills a pool with members decides from which networks they may come.
+//   - The code that fills a pool with members decides from which networks those members may come.
 //   - A hostile member can give any address as its advert address. Each member then sends up to 1600 datagrams of 1200
 //     bytes per second there, one for each that the hostile member sends.
 //   - Decoding is bounded and fuzzed. Names, addresses and texts are checked before other code sees them.
 //   - New members are admitted at a limited rate: 2048 at once, then 200 per second, and 256 live ones at one address. So a
-//     flood of invented members displaces no known one, but real new members may have to wait.
+//     flood of invented members displaces no known member, but real new members may have to wait.
 package membership
 
 // memberlist identifies a node only by its name, and refuses a known name at a new address until the old node was found
-// dead. So each run of a member has its own name on the wire, "s1#<start in ms, base 36>-<random>", and this package
-// combines the runs of one name into one [Member]. A restart is seen at once, is never confused with old gossip about the
-// run before, and needs no reclaim time.
+// dead. So each run of a member has its own node name, the "wire name": "s1#<start in ms, base 36>-<random>". This
+// package combines the runs of one member name into one [Member]. A restart is therefore seen at once, is never
+// confused with old gossip about the previous run, and need not wait until memberlist allows a dead node's name to be
+// reused.

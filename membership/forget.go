@@ -7,7 +7,7 @@ func (c *Cluster) Forget(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.table.entries[name]
-	if e == nil || e.shown.Self || e.shown.State.Present() || e.current.alive && e.current.unreachable {
+	if e == nil || e.shown.Self || e.shown.State.Present() || e.current.awaitsGossip() {
 		return
 	}
 	c.table.forget(name)

@@ -14,13 +14,13 @@ import (
 
 var errNotAdmitted = errors.New("without a gossip key, that address may not join")
 
-// seedAddrs has the addresses of the configured seeds. It is safe for concurrent use.
+// seedAddrs holds the addresses of the configured seeds, which are always admitted. It is safe for concurrent use.
 type seedAddrs struct {
 	mu     sync.Mutex
-	byText map[string][]netip.AddrPort // for a name, those of the last lookup
+	byText map[string][]netip.AddrPort // by seed; for a seed that is a name, the result of its last lookup
 }
 
-// configure replaces the seeds. A name that stays keeps its addresses.
+// configure replaces the seeds. A name that was a seed before keeps the addresses of its last lookup.
 func (a *seedAddrs) configure(seeds []seed) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -61,8 +61,9 @@ func (c *Cluster) admits(addr netip.Addr) bool {
 	return c.cfg.Meta.Role == RoleAgent && c.agentAdmits(addr)
 }
 
-// agentAdmits reports whether an agent gossips with a host that Config.Admit does not name. The balancers decide who is
-// a member. An agent that is far from all of them cannot tell from which addresses they send, so it refuses nobody.
+// agentAdmits reports whether an agent gossips with a host that Config.Admit rejects. The balancers decide who is a
+// member, so the agent admits the address of every live member. If Config.Admit accepts none of the balancers, the
+// agent is on another network and cannot tell from which addresses they send, so it refuses nobody.
 func (c *Cluster) agentAdmits(addr netip.Addr) bool {
 	c.mu.Lock()
 	known := c.table.entry.byAddr[addr] > 0
@@ -74,7 +75,7 @@ func (c *Cluster) agentAdmits(addr netip.Addr) bool {
 	return !slices.ContainsFunc(balancers, func(b endpoint) bool { return c.cfg.Admit(b.addr.Addr()) })
 }
 
-// turnsAway reports whether a host that wants to take part may not, and then names it in the log and in TurnedAway.
+// turnsAway reports whether the host at addr is refused. It records a refused host in the log and for TurnedAway.
 func (c *Cluster) turnsAway(addr netip.Addr) bool {
 	if c.admits(addr) {
 		return false

@@ -58,9 +58,9 @@ func (c *Cluster) Join(ctx context.Context, seeds ...string) error {
 	return errors.Join(errs...)
 }
 
-// joinSeed tries all addresses of one seed, one after the other. It returns nil if a member is there, or is known to
-// be, and errOnlySelf if only this node is. connected tells, also in the meantime, whether the last address has
-// accepted the connection.
+// joinSeed tries all addresses of one seed, one after the other. It returns nil if a member answers at one of them or
+// is already known to be there, and errOnlySelf if all addresses are this node's own. It sets connected as soon as the
+// address being tried accepts the TCP connection, so the caller can read that while the attempt still runs.
 func (c *Cluster) joinSeed(ctx context.Context, s seed, connected *atomic.Bool) error {
 	resolving, cancel := context.WithTimeout(ctx, streamTimeout)
 	addrs, err := s.addrs(resolving, c.cfg.Resolve)
@@ -101,13 +101,13 @@ func (c *Cluster) joinSeed(ctx context.Context, s seed, connected *atomic.Bool) 
 // errOnlySelf means that all addresses of a seed are this node's own.
 var errOnlySelf = errors.New("membership: the seed is this node itself")
 
-// joinAddr exchanges the whole state with the member at addr. streamTimeout limits it, since memberlist knows no
+// joinAddr exchanges the whole state with the member at addr. streamTimeout limits it, since memberlist takes no
 // context.
 func (c *Cluster) joinAddr(ctx context.Context, addr netip.AddrPort, connected *atomic.Bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if c.cfg.Meta.Role == RoleBalancer && !c.admits(addr.Addr()) { // such as a member of an earlier run
+	if c.cfg.Meta.Role == RoleBalancer && !c.admits(addr.Addr()) { // addr may come from an earlier run's snapshot
 		return fmt.Errorf("membership: %v: %w", addr, errNotAdmitted)
 	}
 	connected.Store(false)
@@ -161,7 +161,7 @@ func (c *Cluster) isSelf(addr netip.AddrPort) bool {
 	return false
 }
 
-// probe reports whether the incarnation called wire answers at addr now.
+// probe reports whether the run with this wire name answers at addr now. It tries three times.
 func (c *Cluster) probe(ctx context.Context, wire string, addr netip.AddrPort) bool {
 	for range 3 {
 		if ctx.Err() != nil {
@@ -170,7 +170,7 @@ func (c *Cluster) probe(ctx context.Context, wire string, addr netip.AddrPort) b
 		if _, err := c.ml.Ping(wire, net.UDPAddrFromAddrPort(addr)); err == nil {
 			return true
 		}
-		pause(ctx, probeTimeout) // a failed write returns at once
+		pause(ctx, probeTimeout) // Ping returns at once if the write fails, so space out the tries
 	}
 	return false
 }
@@ -189,29 +189,36 @@ func pause(ctx context.Context, d time.Duration) {
 const (
 	defaultRejoinInterval = time.Second
 	minRejoinInterval     = 100 * time.Millisecond
-	slowFactor            = 10 // pauses grow to this many RejoinIntervals if it is not urgent
-	reachedFactor         = 30 // an address that answered is tried again after this many: it may be a VIP
-	firstRound            = 3 * time.Second
-	maxTrying             = 16                   // attempts under way at once
-	maxTryingOne          = 4                    // of these for one address
-	urgentFactor          = 4                    // while no app can be served, this many attempts start in a RejoinInterval
-	syncSpreadPerMember   = 4 * time.Millisecond // per member: in a large cluster, balancers are met at a random moment within this time
-	fewMembers            = 16                   // are not a large cluster
-	busyFactor            = 4                    // pauses grow to this many if the connection was accepted, but the member was too busy for more
-	maxRestBalancer       = time.Minute          // between two attempts of a balancer to reach a failed balancer
-	maxRest               = time.Hour            // between two attempts in other cases
-	keyWarnInterval       = time.Minute
+
+	// The pauses between attempts to reach one address, relative to RejoinInterval.
+	slowFactor    = 10 // the pause grows to this many intervals if the address is not urgent
+	reachedFactor = 30 // an address that answered is tried again after this many intervals: it may be a VIP, and move
+	busyFactor    = 4  // the pause grows to this many intervals if the member accepts connections but does not answer
+	urgentFactor  = 4  // while no other balancer answers, an urgent address is tried this many times per interval
+
+	firstRound   = 3 * time.Second // SeedsTried is closed after this time at the latest
+	maxTrying    = 16              // attempts under way at once
+	maxTryingOne = 4               // attempts under way at once for one address
+
+	// In a cluster of more than fewMembers, the first state exchange with a balancer is delayed by a random time of up to
+	// syncSpreadPerMember for each further member; see initialDelay.
+	syncSpreadPerMember = 4 * time.Millisecond
+	fewMembers          = 16
+
+	maxRestBalancer = time.Minute // the longest pause between a balancer's attempts to reach a failed balancer
+	maxRest         = time.Hour   // the longest pause between attempts to reach a failed member in all other cases
+	keyWarnInterval = time.Minute
 )
 
-// attemptState is the loop's memory of one address; the key is its text.
+// attemptState is what the rejoin loop remembers about one seed or address. rejoiner.tries holds it under seed.text.
 type attemptState struct {
 	next    time.Time
-	last    time.Time // when the latest attempt began, or else when the address came up
+	last    time.Time // when the latest attempt began; before the first attempt, when the loop learned of the address
 	pause   time.Duration
 	running int // attempts under way
 	tried   bool
 	latest  *atomic.Bool // whether the connection of the latest attempt was accepted
-	err     error        // of the last attempt that has ended
+	err     error        // the result of the last attempt that has ended
 }
 
 type attemptResult struct {
@@ -220,31 +227,38 @@ type attemptResult struct {
 	connected bool
 }
 
-// rejoiner keeps trying to reach the seeds, members that were found dead, and those that an earlier run knew. It leaves
-// an address alone if a member is present there, except that it exchanges its state with each balancer once by TCP.
-// Gossip sends a message only a few times to random members, and in a small cluster with a dead member all of these
-// messages may be lost. If a balancer has not answered a probe, the rejoiner tries it before it is declared dead: after
-// a restart, a new run is there that knows no other member.
+// rejoiner is the rejoin loop. It keeps trying to reach the seeds, members that were found dead, and members that an
+// earlier run knew. It leaves an address alone if a member is present there, with two exceptions. First, it exchanges
+// this node's state with each balancer once by TCP, because gossip sends a message only a few times to random members,
+// and in a small cluster with a dead member all of these messages may be lost. Second, it tries a balancer that has
+// missed a probe before that balancer is declared dead, because the balancer may have restarted, and its new run then
+// knows no other member.
 //
-// Pauses start at an eighth of RejoinInterval, and double. Without another balancer no app can be served. So while none
-// is there, the seeds, and balancers that are dead or silent, are tried urgentFactor times in a RejoinInterval. Such an
-// attempt does not wait for an earlier one that was not accepted yet: a connection to a host that is off hangs until
-// its first packets are repeated, and the host may be back before that. A host that accepts connections but is too busy
-// to answer is not asked more often, since hundreds that join at once would keep it busy. Otherwise the pauses grow to
+// The pause between attempts starts at an eighth of RejoinInterval, and doubles. Without a balancer no app can be
+// served. So while no other balancer answers, the seeds, and balancers that are dead or silent, are urgent: they are
+// tried urgentFactor times per RejoinInterval. An urgent attempt does not wait for an earlier attempt whose connection
+// was not accepted yet, because a connection to a host that is off hangs until the SYN is retransmitted, and the host
+// may be back before that. A host that accepts connections but is too busy to answer is not hurried in this way, since
+// hundreds of members that join at once would keep it busy. For addresses that are not urgent, the pause grows to
 // slowFactor times RejoinInterval, and beyond that for members that stay away; see rest.
 //
 // A rejoiner belongs to one goroutine.
 type rejoiner struct {
-	c           *Cluster
-	seeds       []seed
-	remembered  []netip.AddrPort // from the snapshot, until a balancer is there; a balancer also tries each of them once
-	fallback    []netip.AddrPort // while no balancer answers an agent: the VIPs that it has learned, and remembered
+	c     *Cluster
+	seeds []seed
+
+	// remembered holds the addresses from the snapshot. They are dropped once another balancer is present; see recall.
+	remembered []netip.AddrPort
+	// fallback holds what an agent tries while no balancer answers it: the VIPs that it has learned, then the addresses
+	// in remembered. Otherwise fallback is nil.
+	fallback []netip.AddrPort
+
 	tries       map[string]*attemptState
 	results     chan attemptResult
 	running     int       // attempts under way
-	attached    bool      // another balancer is there
-	confirmed   bool      // and has answered this node's last probe
-	alone       bool      // it was logged that no seed answers
+	attached    bool      // another balancer is present
+	confirmed   bool      // another balancer has answered this node's last probe
+	alone       bool      // logAlone has logged that no seed answers
 	keyWarnedAt time.Time // when it was last logged that keys differ
 }
 
@@ -258,9 +272,10 @@ func (r *rejoiner) run(ctx context.Context) {
 	defer first.Stop()
 	for ctx.Err() == nil {
 		next := r.start(ctx)
-		if len(r.tries) == 0 { // no address needs an attempt, until there is news
+		if len(r.tries) == 0 { // no address needs an attempt, so sleep until something changes
 			select {
-			case <-r.c.changeSignal: // news comes often while many members join, so the next look waits as usual
+			// Changes are frequent while many members join, so this case goes on to the usual wait below.
+			case <-r.c.changeSignal:
 			case r.seeds = <-r.c.reseed:
 				continue
 			case <-r.c.suspectSignal:
@@ -301,9 +316,11 @@ func (r *rejoiner) start(ctx context.Context) time.Duration {
 			t = &attemptState{next: now.Add(r.initialDelay(s, known)), last: now, pause: r.c.cfg.RejoinInterval / 8}
 			r.tries[s.text] = t
 		}
-		hurry := known.confirmed == 0 && r.urgent(s, known) && !(t.running > 0 && t.latest.Load())
+		accepted := t.running > 0 && t.latest.Load() // the host has accepted the latest attempt, so it is up but busy
+		hurry := known.confirmed == 0 && r.urgent(s, known) && !accepted
+		atLimit := t.running >= maxTryingOne || r.running >= maxTrying
 		switch {
-		case t.running > 0 && !hurry || t.running >= maxTryingOne || r.running >= maxTrying:
+		case t.running > 0 && !hurry || atLimit:
 		case t.next.After(now):
 			next = earlier(next, t.next)
 		case now.Sub(t.last) < r.rest(s, known, now):
@@ -340,14 +357,15 @@ func (r *rejoiner) start(ctx context.Context) time.Duration {
 	return next.Sub(now)
 }
 
-// rest returns the least time between two attempts to reach a failed member: half of its absence. Most such members are
-// gone for good, and each attempt costs the whole segment some broadcasts. A partition heals at once all the same, since seeds
-// never rest, and neither does the search of a node that no balancer answers.
+// rest returns the least time between two attempts to reach a failed member: half the time since it failed. Most such
+// members are gone for good, and each attempt causes ARP or NDP requests on the whole segment. A partition still heals
+// at once, because rest is zero for seeds, and for urgent addresses while no balancer answers this node.
 func (r *rejoiner) rest(s seed, known joinState, now time.Time) time.Duration {
 	failedAt, failed := known.failedAt[s.addr]
 	absence := now.Sub(failedAt)
+	failedLongAgo := failed && absence >= slowFactor*r.c.cfg.RejoinInterval
 	switch {
-	case !failed, absence < slowFactor*r.c.cfg.RejoinInterval, r.isSeed(s), known.confirmed == 0 && r.urgent(s, known):
+	case !failedLongAgo, r.isSeed(s), known.confirmed == 0 && r.urgent(s, known):
 		return 0
 	case r.c.cfg.Meta.Role == RoleBalancer && slices.Contains(known.failedBalancers, s.addr):
 		return min(absence/2, maxRestBalancer)
@@ -355,11 +373,13 @@ func (r *rejoiner) rest(s seed, known joinState, now time.Time) time.Duration {
 	return min(absence/2, maxRest)
 }
 
-// initialDelay is how long an address waits for its first attempt. When many agents join through one balancer at once, all
-// of them learn of the other balancers at once, and each exchanges its whole state with each of these.
+// initialDelay returns how long an address waits for its first attempt. When many agents join through one balancer, all
+// of them learn of the other balancers at once, and each agent exchanges its whole state with each balancer. In a large
+// cluster a random delay spreads that load.
 func (r *rejoiner) initialDelay(s seed, known joinState) time.Duration {
 	if slices.Contains(r.fallback, s.addr) && !r.isSeed(s) {
-		return r.c.cfg.RejoinInterval / 2 // the seeds come first: they may have been changed to those of another cluster
+		// Try the seeds first: the operator may have changed them to move this agent to another cluster.
+		return r.c.cfg.RejoinInterval / 2
 	}
 	crowd := known.members - fewMembers
 	if crowd <= 0 || !slices.Contains(known.unsynced, s.addr) {
@@ -377,10 +397,13 @@ func (r *rejoiner) addrsOfInterest() []netip.AddrPort {
 	return all
 }
 
-// recall brings remembered and fallback up to date.
+// recall updates r.remembered and r.fallback.
 func (r *rejoiner) recall(known joinState) {
 	agent := r.c.cfg.Meta.Role == RoleAgent
-	if known.balancers > 0 || r.c.metOtherSite.Load() { // gossip would find them, but two balancers that start together know no other member
+	// The snapshot's addresses are no longer needed once a balancer is present, and not to be trusted once this node
+	// has met another site. An agent drops them at once. A balancer first tries each address once: gossip would
+	// normally find those members, but two balancers that start together know no other member.
+	if known.balancers > 0 || r.c.metOtherSite.Load() {
 		r.remembered = slices.DeleteFunc(r.remembered, func(a netip.AddrPort) bool {
 			t := r.tries[a.String()]
 			return agent || t != nil && t.tried
@@ -394,7 +417,7 @@ func (r *rejoiner) recall(known joinState) {
 // extraAddrs returns the addresses to try in addition to the seeds.
 func (r *rejoiner) extraAddrs(known joinState) []netip.AddrPort {
 	failed := known.failed
-	if r.c.cfg.Meta.Role == RoleAgent && known.confirmed > 0 { // a balancer is there, which tries the agents
+	if r.c.cfg.Meta.Role == RoleAgent && known.confirmed > 0 { // an agent leaves failed agents to the balancers
 		failed = known.failedBalancers
 	}
 	all := slices.Concat(failed, known.unsynced, known.silent)
@@ -442,7 +465,8 @@ func (r *rejoiner) finish(res attemptResult) {
 	}
 }
 
-// urgent reports whether a balancer is expected at s. The first address of the fallback is a VIP or a balancer.
+// urgent reports whether a balancer is expected at s. That includes the first address of r.fallback, which is a VIP or
+// a balancer's address.
 func (r *rejoiner) urgent(s seed, known joinState) bool {
 	return r.isSeed(s) || slices.Index(r.fallback, s.addr) == 0 ||
 		slices.Contains(known.failedBalancers, s.addr) || slices.Contains(known.silent, s.addr)
@@ -452,8 +476,8 @@ func (r *rejoiner) isSeed(s seed) bool {
 	return slices.ContainsFunc(r.seeds, func(o seed) bool { return o.text == s.text })
 }
 
-// forget drops addresses that need no more attempts, and seeds at which a member is present: if that member vanishes,
-// the seed is tried at once again.
+// forget drops the attempt state of addresses that need no more attempts. That includes seeds at which a member is
+// present, so that such a seed is tried again without a pause if its member vanishes.
 func (r *rejoiner) forget(known joinState, elsewhere []netip.AddrPort) {
 	keep := make(map[string]bool, len(r.seeds)+len(elsewhere))
 	for _, s := range r.seeds {
@@ -469,12 +493,14 @@ func (r *rejoiner) forget(known joinState, elsewhere []netip.AddrPort) {
 	}
 }
 
-// logAttached notes whether another balancer is there, and logs when that changes. When none is left, or none answers,
-// slow attempts become urgent: an unknown balancer may be behind the VIP.
+// logAttached records whether another balancer is present, and logs when that changes. When the last balancer
+// disappears or stops answering, it also resets the pauses so that the addresses are tried at once: an unknown balancer
+// may be behind the VIP.
 func (r *rejoiner) logAttached(known joinState) {
 	was, heard := r.attached, r.confirmed
 	r.attached, r.confirmed = known.balancers > 0, known.confirmed > 0
-	if was && !r.attached || heard && !r.confirmed {
+	lastGone, lastSilent := was && !r.attached, heard && !r.confirmed
+	if lastGone || lastSilent {
 		maps.DeleteFunc(r.tries, func(_ string, t *attemptState) bool { return t.running == 0 })
 	}
 	switch {
@@ -486,7 +512,7 @@ func (r *rejoiner) logAttached(known joinState) {
 	}
 }
 
-// logAlone logs once that no seed has answered, since one may be mistyped.
+// logAlone logs once that no seed has answered, since a seed may be mistyped.
 func (r *rejoiner) logAlone() {
 	if r.alone || r.attached || len(r.seeds) == 0 || len(r.tries) == 0 {
 		return
@@ -495,7 +521,7 @@ func (r *rejoiner) logAlone() {
 	why := ""
 	for _, s := range r.seeds {
 		if t := r.tries[s.text]; why == "" && t != nil && t.err != nil && !errors.Is(t.err, errOnlySelf) {
-			lines := strings.Split(strings.TrimSpace(t.err.Error()), "\n") // memberlist makes a list of it
+			lines := strings.Split(strings.TrimSpace(t.err.Error()), "\n") // memberlist's error is a bulleted list
 			why = strings.TrimLeft(lines[len(lines)-1], "\t* ")
 		}
 	}
@@ -517,22 +543,29 @@ func earlier(a, b time.Time) time.Time {
 
 // Constants of an agent's watch.
 const (
-	watchInterval = 300 * time.Millisecond // between two questions; 2n-1 times as long with n balancers, and in a large cluster longer:
-	watchShare    = 5 * time.Millisecond   // per member, so that all balancers together are asked 200 times in a second
-	maxWatched    = 8                      // balancers that are asked, chosen at random where there are more
-	watchLate     = 200 * time.Millisecond // a process that waited this much too long stood still itself
+	// watchInterval is the pause between two pings if there is one balancer. With n balancers the pause is 2n-1 times as
+	// long.
+	watchInterval = 300 * time.Millisecond
+	// watchShare is the least pause for each member of the cluster. So in a large cluster all balancers together get
+	// about 200 pings a second.
+	watchShare = 5 * time.Millisecond
+	// maxWatched is how many balancers are watched. If there are more, they are chosen at random.
+	maxWatched = 8
+	// watchLate is how much longer than its timeout a wait may take. If it takes longer still, this process was stalled,
+	// and the missing answer proves nothing.
+	watchLate = 200 * time.Millisecond
 )
 
-// watch keeps asking the balancers in turn whether they live. If one does not answer, watch asks all of them, and reports
-// those that stay silent to the rejoin loop. It is for agents, which need their balancers more than other members.
-// memberlist probes one member after the other, so among hundreds each balancer's turn is rare. watch returns when ctx
-// has ended.
+// watch pings the balancers in turn until ctx ends. If one balancer does not answer, watch pings all of them, and
+// reports those that stay silent to the rejoin loop. Only agents run it, because they depend on their balancers more
+// than on other members. memberlist's own probes are not enough: it probes one member after the other, so among
+// hundreds of members a balancer's turn is rare.
 func (c *Cluster) watch(ctx context.Context) {
 	var last string
 	for ctx.Err() == nil {
 		balancers, members := c.watched()
 		pause(ctx, jitter(max(time.Duration(2*max(1, len(balancers))-1)*watchInterval, time.Duration(members)*watchShare)))
-		if balancers, _ = c.watched(); len(balancers) == 0 { // they may have changed during the pause
+		if balancers, _ = c.watched(); len(balancers) == 0 { // the balancers may have changed during the pause
 			continue
 		}
 		next := nextEndpoint(last, balancers)
@@ -553,14 +586,15 @@ type endpoint struct {
 	addr netip.AddrPort
 }
 
-// nextEndpoint returns the place whose name follows last, or the first one.
+// nextEndpoint sorts all by wire name, and returns the endpoint that follows the wire name last. It wraps around at the
+// end.
 func nextEndpoint(last string, all []endpoint) endpoint {
 	slices.SortFunc(all, func(a, b endpoint) int { return strings.Compare(a.wire, b.wire) })
 	i := slices.IndexFunc(all, func(p endpoint) bool { return p.wire > last })
 	return all[max(i, 0)]
 }
 
-// watched returns up to maxWatched of the balancers that are there, in random order, and how many members are.
+// watched returns up to maxWatched present balancers, in random order, and the number of runs in the table.
 func (c *Cluster) watched() (balancers []endpoint, members int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -572,13 +606,14 @@ func (c *Cluster) watched() (balancers []endpoint, members int) {
 	return balancers, len(c.table.incarnations)
 }
 
-// checkBalancer asks a balancer, notes the result, and reports whether it answered; with last set, a balancer without an answer
-// counts as silent. If this process itself stood still, the result is not noted. That happens when a machine starts
-// hundreds of apps at once, and each of them would then ask for the whole state again.
+// checkBalancer pings a balancer, records the result, and reports whether the balancer answered. A balancer that does
+// not answer becomes suspect only if last is set, and only if this process was not stalled during the ping. Stalls
+// happen when a machine starts hundreds of apps at once, and each of their agents would then request the balancer's
+// whole state again.
 func (c *Cluster) checkBalancer(ctx context.Context, b endpoint, last bool) (answers bool) {
 	asked := time.Now()
 	answer := make(chan error, 1)
-	go func() { // which ends by itself, as memberlist's own probes do: it knows no context
+	go func() { // Ping takes no context, but the goroutine ends by itself when the ping times out
 		_, err := c.ml.Ping(b.wire, net.UDPAddrFromAddrPort(b.addr))
 		answer <- err
 	}()

@@ -22,9 +22,9 @@ import (
 type KeyHolder struct {
 	Name string
 	Addr netip.AddrPort
-	Keys []string // the first one encrypts; none: its gossip is not encrypted, or it did not say
-	Kept bool     // its next run will have these keys; otherwise those in its key file
-	Err  error    // why it did not answer, or did not do what it was asked
+	Keys []string // the first key encrypts; empty if the member's gossip is not encrypted, or it did not answer
+	Kept bool     // the member's next run will have these keys; if false, it will have those in its key file
+	Err  error    // why the member did not answer, or did not carry out the command
 }
 
 // KeyReport lists the keys of every present member, including this one, sorted by name. Failed members were not asked.
@@ -45,11 +45,12 @@ func (r KeyReport) failures() string {
 	return strings.Join(all, "; ")
 }
 
-// ErrKeyOrder means that a step would cut members off. Nothing was changed.
+// ErrKeyOrder means that a step of a key rotation came too early, and would cut members off. Nothing was changed.
 var ErrKeyOrder = errors.New("membership: keys are added everywhere, then used everywhere, then the old one is removed")
 
-// ListKeys asks every present member for its gossip keys. Members only answer balancers. It takes up to 6 s if a
-// member does not answer, or until ctx ends; the report names that member. The error is ErrNotEncrypted or ErrClosed.
+// ListKeys asks every present member for its gossip keys. Members only answer balancers. Members that do not answer
+// delay the return by 6 s for every 32 of them, unless ctx ends first; the report names those members. The only error
+// is ErrNotEncrypted.
 func (c *Cluster) ListKeys(ctx context.Context) (KeyReport, error) {
 	if fingerprints, _ := c.ring.list(); len(fingerprints) == 0 {
 		return KeyReport{}, ErrNotEncrypted
@@ -101,9 +102,9 @@ func (c *Cluster) UseKey(ctx context.Context, print string) (KeyReport, error) {
 	return r, nil
 }
 
-// RemoveKey makes every present member reject the key of that fingerprint. If a member still encrypts with it, or does
-// not answer, RemoveKey changes nothing and returns ErrKeyOrder. A failed member that has no other key needs a newer
-// one before it can come back.
+// RemoveKey makes every present member reject the key of that fingerprint. If a member still encrypts with that key, or
+// does not answer, RemoveKey changes nothing and returns ErrKeyOrder. A failed member that has only the removed key
+// must be given a newer key before it can come back.
 func (c *Cluster) RemoveKey(ctx context.Context, print string) (KeyReport, error) {
 	r, err := c.ListKeys(ctx)
 	if err != nil {
@@ -169,7 +170,7 @@ func (c *Cluster) addOwnKeys(r *KeyReport) {
 	}
 }
 
-// changeRing carries out a command of the member called from. Only the fingerprint is logged.
+// changeRing applies a key command of the member called from to this member's keys. It logs only the key's fingerprint.
 func (c *Cluster) changeRing(from string, op byte, body []byte) error {
 	var err error
 	print, did := string(body), ""
@@ -224,13 +225,13 @@ const MaxKeys = 16
 const fingerprintSize = 8
 
 // fingerprint identifies a key without revealing it. Only fingerprints are printed, logged and sent. Keys are random,
-// so they cannot be guessed from it.
+// so a key cannot be guessed from its fingerprint.
 func fingerprint(key []byte) string {
 	sum := sha256.Sum256(append([]byte("tandem gossip key\n"), key...))
 	return hex.EncodeToString(sum[:fingerprintSize])
 }
 
-// Fingerprints returns the names that these keys have in a [KeyHolder].
+// Fingerprints returns the fingerprints of the keys, as a [KeyHolder] lists them.
 func Fingerprints(keys [][]byte) (all []string) {
 	for _, k := range keys {
 		all = append(all, fingerprint(k))
@@ -251,14 +252,15 @@ type ring struct {
 
 	mu   sync.Mutex          // held by each change, its write to the file included
 	keys *memberlist.Keyring // nil: gossip is not encrypted
-	file *os.File            // nil: a change is lost with this run
-	base [sha256.Size]byte   // of the keys that the Config gave
-	seq  uint64              // of what the file holds
+	file *os.File            // Config.RingFile; if it is nil, changes of the keys are lost when this run ends
+	base [sha256.Size]byte   // the hash of Config.Keys, by which the next run sees whether they have changed
+	seq  uint64              // the sequence number of the newest slot in the file
 	kept bool                // the next run will have these keys
 }
 
-// openRing returns the first ring: the keys that an earlier run has kept, if that run started with the same keys.
-// Otherwise the operator has changed the keys in the Config, and these count. If there was a choice, note explains it.
+// openRing returns the ring with which this run starts. It has the keys that an earlier run has stored in file, if that
+// run was configured with the same keys. Otherwise the operator has changed Config.Keys, and those take precedence. If
+// the file had any content, note explains the choice for the log.
 func openRing(keys [][]byte, file *os.File) (r *ring, note string) {
 	r = &ring{file: file, kept: true}
 	if len(keys) == 0 {
@@ -277,7 +279,7 @@ func openRing(keys [][]byte, file *os.File) (r *ring, note string) {
 			note = "the key file has changed since the gossip keys were rotated; using the key file"
 		}
 	}
-	r.keys, _ = memberlist.NewKeyring(keys, keys[0]) // fails only on keys that complete and readRing refuse
+	r.keys, _ = memberlist.NewKeyring(keys, keys[0]) // fails only on invalid keys, which Config.complete and readRing refuse
 	return r, note
 }
 
@@ -295,7 +297,7 @@ func (r *ring) fingerprints() []string {
 	return Fingerprints(r.keys.GetKeys())
 }
 
-// Errors of a change. They name keys only by their fingerprints.
+// Errors of a change to the ring. They never contain a key.
 var (
 	errNotEncrypted = errors.New("its gossip is not encrypted; give every member a key file and start it again")
 	errRingFull     = fmt.Errorf("it already holds the maximum of %d keys; remove one", MaxKeys)
@@ -339,11 +341,12 @@ func (r *ring) remove(print string) error {
 		if bytes.Equal(key, primary) {
 			return errPrimary
 		}
-		// Keyring.RemoveKey moves the keys behind the removed one, while others read them without its lock. So first
-		// move the key to the end. Meanwhile another key of the ring may encrypt for some microseconds. If a member
-		// cannot read such a packet, it is lost like any other packet.
+		// Keyring.RemoveKey shifts the keys that follow the removed key, while other goroutines read the same slice
+		// without the keyring's lock. So first make the key the last one, by moving each later key to the front with
+		// UseKey. Meanwhile another key of the ring may encrypt for some microseconds. If a member cannot read such a
+		// packet, it is lost like any other packet.
 		for i := len(keys) - 1; !bytes.Equal(keys[i], key); i-- {
-			_ = r.keys.UseKey(keys[i]) // it is there
+			_ = r.keys.UseKey(keys[i]) // cannot fail: the key is in the ring
 		}
 		if err := r.keys.RemoveKey(key); err != nil {
 			return err
@@ -352,8 +355,8 @@ func (r *ring) remove(print string) error {
 	})
 }
 
-// change changes the ring and writes it to the file. If the file cannot be written, the change still counts, and the
-// error says so.
+// change runs how, which changes the ring, and writes the ring to the file. If the file cannot be written, the change
+// stays in effect, and the error says so.
 func (r *ring) change(how func() error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -417,7 +420,7 @@ func (r *ring) find(print string) []byte {
 	return nil
 }
 
-// ringBase identifies a list of keys.
+// ringBase returns a hash that identifies a list of keys.
 func ringBase(keys [][]byte) [sha256.Size]byte {
 	h := sha256.New()
 	for _, k := range keys {
@@ -428,9 +431,9 @@ func ringBase(keys [][]byte) [sha256.Size]byte {
 }
 
 // A ring file has two slots of ringSlot bytes, which are written in turn. So after a crash during a write the other
-// slot is still intact. (This process may not create or rename files.) A slot has the line ringHead, a number that
-// grows with each write (8 bytes), the base (32), the number of keys (1), for each key its length (1) and the key, and
-// the SHA-256 of all that.
+// slot is still intact. (Writing a new file and renaming it is not possible: this process may not create or rename
+// files.) A slot has the line ringHead, a sequence number that grows with each write (8 bytes), the ringBase of the
+// configured keys (32), the number of keys (1), for each key its length (1) and the key, and the SHA-256 of all that.
 const (
 	ringSlot = 1024
 	ringHead = "tandem ring 1\n"
@@ -438,7 +441,7 @@ const (
 
 // ringState is the content of a slot.
 type ringState struct {
-	seq  uint64 // 0: nothing
+	seq  uint64 // grows with each write; 0 means that nothing is stored
 	base [sha256.Size]byte
 	keys [][]byte
 }
@@ -485,7 +488,7 @@ func decodeRing(slot []byte) (ringState, error) {
 	return s, nil
 }
 
-// readRing returns the newest intact slot, or none if the file is empty.
+// readRing returns the newest intact slot, or the zero ringState if the file is empty.
 func readRing(f *os.File) (ringState, error) {
 	b, err := io.ReadAll(io.NewSectionReader(f, 0, 2*ringSlot))
 	if err != nil || len(b) == 0 {

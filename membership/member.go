@@ -19,9 +19,9 @@ type State uint8
 // The states of a member. The zero State is not valid.
 const (
 	StateAlive   State = iota + 1 // answers, or was last heard of as alive
-	StateSuspect                  // did not answer this node's last probe; still counts as there
-	StateFailed                   // found dead: it did not answer, and did not object
-	StateLeft                     // said goodbye
+	StateSuspect                  // did not answer this node's last probe; still counts as present
+	StateFailed                   // found dead: it did not answer probes, and did not refute the suspicion
+	StateLeft                     // left gracefully, by Leave
 )
 
 // String returns the name of the state: alive, suspect, failed or left.
@@ -39,26 +39,30 @@ func (s State) String() string {
 	return "unknown"
 }
 
-// Present reports whether a member in this state counts as there: alive or suspect.
+// Present reports whether a member in this state counts as part of the cluster: alive or suspect.
 func (s State) Present() bool { return s == StateAlive || s == StateSuspect }
 
 // Member is one member of the cluster as this node sees it. It is a value; its Meta.Tags must not be changed.
 type Member struct {
 	Name  string
-	Addr  netip.Addr // where it gossips
-	Port  uint16     // where it gossips, TCP and UDP
-	Meta  Meta       // its announcement about itself; for a failed or left member the last one
+	Addr  netip.Addr // the member's gossip address
+	Port  uint16     // the member's gossip port, TCP and UDP
+	Meta  Meta       // what the member says about itself; if it has failed or left, what it said last
 	State State
-	Since time.Time // since when it is in this State, by this node's clock
-	Self  bool      // it is this node
+	Since time.Time // when the member entered this State, by this node's clock
+	Self  bool      // the member is this node
 
-	Started time.Time // when its present run began, by its own clock; another value means that it has restarted
+	// Started is when the member's current run began, by the member's own clock. A changed value means that the member
+	// has restarted.
+	Started time.Time
 
-	Namesake netip.AddrPort // in [Cluster.Members]: where a second live member of this name gossips; zero: there is none
+	// Namesake is the gossip address of a second live member with the same name, or zero if there is no such member.
+	// Only [Cluster.Members] sets it.
+	Namesake netip.AddrPort
 }
 
-// AppID returns the name of the announced app at index i of Meta.Apps, which no other app has: the member's name, and,
-// if the member has several apps, a colon and the app's port.
+// AppID returns a cluster-wide unique ID for the app at index i of Meta.Apps. The ID is the member's name, followed by
+// a colon and the app's port if the member has several apps.
 func (m Member) AppID(i int) string {
 	if len(m.Meta.Apps) == 1 {
 		return m.Name
@@ -78,10 +82,10 @@ type EventKind uint8
 
 // The kinds of event. The zero EventKind is not valid.
 const (
-	EventJoin     EventKind = iota + 1 // it has appeared
-	EventUpdate                        // it has another Meta or address; also after a restart
-	EventLeave                         // it said goodbye
-	EventFail                          // it was found dead
+	EventJoin     EventKind = iota + 1 // the member has appeared
+	EventUpdate                        // the member's Meta or address has changed, possibly through a restart
+	EventLeave                         // the member has left gracefully
+	EventFail                          // the member was found dead
 	EventConflict                      // a second live member, at Other, has the same name; one of them must be renamed
 )
 
@@ -112,7 +116,7 @@ type Event struct {
 
 // Message is what another member sent with [Cluster.Send].
 type Message struct {
-	From    string // the sender's Name, as it says
+	From    string // the Name that the sender claims
 	Payload []byte // at most MaxPayload bytes
 }
 
@@ -156,33 +160,41 @@ func (r Role) String() string {
 // control characters.
 type Meta struct {
 	Role       Role
-	Apps       []App             // agents: at most MaxApps; the same ones in the same order for the length of a run
-	Version    string            // of the binary
-	AdvertAddr netip.AddrPort    // balancers: where its keeper receives adverts
+	Apps       []App             // agents: at most MaxApps; the apps and their order stay the same during a run
+	Version    string            // the version of the member's program
+	AdvertAddr netip.AddrPort    // balancers: the address at which the balancer receives the election's adverts
 	Config     string            // balancers: a hash of the configuration in effect
-	Tags       map[string]string // the user's own
-	Labels     string            // agents: a hash of a container's labels, which balancers can ask for; empty: there are none
-	Unattended bool              // agents: it ends in order without leaving, while its apps run on; nobody will announce their end
-	VIPs       []netip.AddrPort  // balancers: at most MaxVIPs addresses at which the active one gossips; agents that find no balancer try them
+	Tags       map[string]string // free-form; this package does not interpret them
+
+	// Labels is set by agents. It is a hash of a container's labels, or empty if there are no labels. Balancers can ask
+	// the agent for the labels themselves.
+	Labels string
+	// Unattended is set by an agent that exits on purpose, without calling Leave, while its apps keep running. Nobody
+	// will announce it when those apps stop.
+	Unattended bool
+	// VIPs is set by balancers. It holds at most MaxVIPs addresses at which the active balancer gossips. Agents that find
+	// no balancer try these addresses.
+	VIPs []netip.AddrPort
 }
 
 // App is one app that an agent announces.
 type App struct {
-	Pool   string         // that it serves
-	Addr   netip.AddrPort // where it listens; zero while it is not announced (its check fails)
+	Pool   string         // the pool that the app serves
+	Addr   netip.AddrPort // where the app listens; zero while the app must get no traffic, as when its check fails
 	Weight int            // MinWeight to MaxWeight; 0 means DefaultWeight
-	Drain  bool           // it wants no new requests, and finishes those under way
+	Drain  bool           // the app wants no new requests, and finishes those under way
 
-	// WeightStated says that somebody has chosen Weight. Otherwise DefaultWeight stands for the default of the pool.
+	// WeightStated is true if Weight was set explicitly. Otherwise a Weight of DefaultWeight means the pool's default
+	// weight.
 	WeightStated bool `json:",omitempty"`
-	// Reason says why it is not announced, if its agent knows. It is shortened or left out where Meta has no room for it.
+	// Reason says why Addr is zero, if the agent knows. It is shortened or left out if Meta has no room for it.
 	Reason string `json:",omitempty"`
-	// Failing is where it listens, if it is not announced although it has been well and still runs. It is left out where
-	// Meta has no room for it.
+	// Failing is the app's address while Addr is zero because the app, which was healthy before and still runs, fails
+	// its check. It is left out if Meta has no room for it.
 	Failing netip.AddrPort `json:",omitzero"`
 }
 
-// Equal reports whether both say the same.
+// Equal reports whether m and o have the same content.
 func (m Meta) Equal(o Meta) bool {
 	return m.Role == o.Role && slices.Equal(m.Apps, o.Apps) && m.Version == o.Version && m.AdvertAddr == o.AdvertAddr &&
 		m.Config == o.Config && m.Labels == o.Labels && m.Unattended == o.Unattended && maps.Equal(m.Tags, o.Tags) && slices.Equal(m.VIPs, o.VIPs)

@@ -15,18 +15,21 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// MaxRelay is the largest datagram, in bytes, that members carry for each other in either direction. With the longest
+// MaxRelay is the largest datagram, in bytes, that members relay for each other in either direction. With the longest
 // name, an IPv6 address and encryption it still fits into one Ethernet frame.
 const MaxRelay = 1200
 
-// MaxRelayFanout is how many members can be asked at a time.
+// MaxRelayFanout is how many members one call of [Cluster.Relay] can ask.
 const MaxRelayFanout = 8
 
 // Limits for this node's requests.
 const (
-	relayTimeout     = exchangeTimeout + 100*time.Millisecond // how long to wait for answers
-	maxRelayRequests = 512                                    // of them at once; a query round every 2.5 ms needs 240
-	maxGood          = 64                                     // targets for which the last successful carrier is remembered
+	relayTimeout = exchangeTimeout + 100*time.Millisecond // how long to wait for answers
+	// maxRelayRequests is how many requests may wait for answers at once. An election that queries its peer every 2.5
+	// ms needs 240.
+	maxRelayRequests = 512
+	// maxGood is the number of targets for which the last successful relay is remembered.
+	maxGood = 64
 )
 
 // Errors of Relay.
@@ -37,8 +40,8 @@ var (
 
 // RelayAnswer is the answer that one member has brought back.
 type RelayAnswer struct {
-	Via      string // the member that carried it, by Name
-	Datagram []byte // 1 to MaxRelay bytes, the receiver's own
+	Via      string // the Name of the member that relayed the answer
+	Datagram []byte // 1 to MaxRelay bytes; a copy that the callback may keep
 }
 
 // Relay asks up to fanout members (1 to MaxRelayFanout) to send datagram (1 to MaxRelay bytes) by UDP to the balancer
@@ -46,10 +49,10 @@ type RelayAnswer struct {
 // member does so only if it sees that balancer as present itself, and waits 500 ms for the answer. Members do not read
 // the datagram, and any member could invent an answer. So the datagrams themselves must prove that they are genuine.
 //
-// The member that returned the last answer from there is asked first. The others are chosen at random: first members
-// that answer probes, then suspected ones, and among them agents before balancers, since balancers are more likely to
-// share a switch, and so the fault, with this node and its peer. Agents on the host of this node or of the target
-// surely share the fault, and are asked last. The target itself is never asked.
+// The member that returned the last answer from the target is asked first. The others are chosen at random: first
+// members that answer probes, then suspected ones. Within each group agents come before balancers, since balancers are
+// more likely to share a switch, and so the fault, with this node and the target. Agents on the host of this node or of
+// the target surely share the fault, and are asked last. The target itself is never asked.
 //
 // Relay never blocks. Everything is sent once by UDP, and may be lost. answered is called for each answer that arrives
 // within 600 ms, at most once for each member. A goroutine of memberlist calls it, so it must not block. Relay works
@@ -93,7 +96,8 @@ func (c *Cluster) Relay(to netip.AddrPort, datagram []byte, fanout int, answered
 	return nil
 }
 
-// chooseRelays chooses up to n members to carry something to to.
+// chooseRelays chooses up to n members to relay a datagram to the address to, in the order that Relay describes. good
+// is the wire name of the member that returned the last answer from there.
 func (c *Cluster) chooseRelays(to netip.AddrPort, n int, good string) []*memberlist.Node {
 	type candidate struct {
 		run  *incarnation
@@ -131,17 +135,17 @@ func (c *Cluster) chooseRelays(to netip.AddrPort, n int, good string) []*memberl
 	return chosen
 }
 
-// relayRequests are the datagrams that others carry for this node, until they are answered or too old.
+// relayRequests tracks the datagrams that other members relay for this node, until they are answered or time out.
 type relayRequests struct {
 	mu      sync.Mutex // protects the following; nothing is called with it held
 	waiting map[uint64]*relayRequest
-	good    map[netip.AddrPort]string // wire name of the member that brought the last answer from there
+	good    map[netip.AddrPort]string // by target: the wire name of the member that relayed its last answer
 	closed  bool
 }
 
 type relayRequest struct {
 	to       netip.AddrPort
-	relays   map[string]bool // wire names of those that have not answered
+	relays   map[string]bool // wire names of the members that were asked and have not answered yet
 	answered func(RelayAnswer)
 	expiry   *time.Timer
 }
@@ -156,7 +160,7 @@ func (q *relayRequests) lastGood(to netip.AddrPort) string {
 	return q.good[to]
 }
 
-// add starts a question. Its number is random, so that only the members that were asked can answer it.
+// add registers a request and returns its ID. The ID is random, so that only the members that were asked can answer.
 func (q *relayRequests) add(to netip.AddrPort, carriers []*memberlist.Node, answered func(RelayAnswer)) (uint64, error) {
 	one := &relayRequest{to: to, relays: make(map[string]bool, len(carriers)), answered: answered}
 	for _, n := range carriers {
@@ -176,7 +180,7 @@ func (q *relayRequests) add(to netip.AddrPort, carriers []*memberlist.Node, answ
 	return id, nil
 }
 
-// forget ends a question, if it has not ended yet.
+// forget ends a request, if it has not ended yet.
 func (q *relayRequests) forget(id uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -204,12 +208,12 @@ func (q *relayRequests) answer(wire string, id uint64, datagram []byte) bool {
 	}
 	q.good[one.to] = wire
 	q.mu.Unlock()
-	name, _, _ := parseWireName(wire) // decodeFrame has checked it
+	name, _, _ := parseWireName(wire) // decodeFrame has validated the wire name
 	one.answered(RelayAnswer{Via: name, Datagram: slices.Clone(datagram)})
 	return true
 }
 
-// close ends all questions, and refuses new ones.
+// close ends all requests, and refuses new ones.
 func (q *relayRequests) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -220,27 +224,27 @@ func (q *relayRequests) close() {
 	clear(q.waiting)
 }
 
-// Limits for what this node carries for others, in total and for each member. In one window a pair with the shortest
-// advert interval (5 ms, so a round of queries every 2.5 ms) needs 40 requests.
+// Limits for the datagrams that this node relays for others, in total and for each member. A pair of balancers with the
+// shortest advert interval (5 ms, so a round of queries every 2.5 ms) needs 40 requests in one relayWindow.
 const (
 	exchangeTimeout       = 500 * time.Millisecond // how long to wait for an answer
 	maxRelaying           = 64                     // datagrams that wait for their answer, each on a socket
 	maxRelayingPerMember  = 32
 	relayWindow           = 100 * time.Millisecond
-	maxRelayRate          = 160 // requests looked at per window
+	maxRelayRate          = 160 // requests admitted per relayWindow
 	maxRelayRatePerMember = 50
 )
 
-// relayServer enforces these limits.
+// relayServer runs the work that this node does for other members, within the limits above.
 type relayServer struct {
 	running sync.WaitGroup
 
 	mu          sync.Mutex      // protects the following
-	serving     context.Context // while Run runs
+	serving     context.Context // the context of serve; nil unless Run is running
 	active      map[string]int  // datagrams under way, by the wire name of the member that asked
-	total       int             // of them
-	window      time.Time       // when the present window began
-	requests    map[string]int  // requests in it, by wire name
+	total       int             // the sum of the counts in active
+	window      time.Time       // when the current relayWindow began
+	requests    map[string]int  // requests in the current window, by wire name
 	allRequests int
 }
 
@@ -248,7 +252,7 @@ func newRelayServer() *relayServer {
 	return &relayServer{active: map[string]int{}, requests: map[string]int{}}
 }
 
-// serve allows datagrams to be carried until ctx ends. It returns when none is under way any more.
+// serve allows datagrams to be relayed until ctx ends. It returns when no datagram is under way any more.
 func (r *relayServer) serve(ctx context.Context) {
 	r.mu.Lock()
 	r.serving = ctx
@@ -260,7 +264,7 @@ func (r *relayServer) serve(ctx context.Context) {
 	r.running.Wait()
 }
 
-// admit counts a request of the member called wire, and reports whether it may be read.
+// admit counts a request of the member called wire, and reports whether the request is within the rate limits.
 func (r *relayServer) admit(wire string, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -276,7 +280,8 @@ func (r *relayServer) admit(wire string, now time.Time) bool {
 	return true
 }
 
-// relay runs f for the member called wire, unless too much is under way, and reports whether it does.
+// relay runs f in a goroutine for the member called wire, and reports whether it has started f. It refuses if too many
+// calls are under way, or if serve is not running.
 func (r *relayServer) relay(wire string, f func(ctx context.Context)) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -298,15 +303,15 @@ func (r *relayServer) relay(wire string, f func(ctx context.Context)) bool {
 	return true
 }
 
-// handleRelay carries out the request in body, the body of a frameRelay (see Relay), of the member called wire. It does
-// not block.
+// handleRelay takes the body of a frameRelay from the member called wire, relays the datagram in it, and sends the
+// answer back (see Relay). It does not block.
 func (c *Cluster) handleRelay(wire string, body []byte) {
 	id, to, datagram, err := decodeRelay(body)
 	if err != nil {
 		c.count(&c.stats.BadMessages)
 		return
 	}
-	datagram = slices.Clone(datagram) // body is memberlist's
+	datagram = slices.Clone(datagram) // memberlist may reuse body after this call
 	back := c.mayRelay(wire, to)
 	ok := back != nil && c.relayServer.relay(wire, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
@@ -323,8 +328,9 @@ func (c *Cluster) handleRelay(wire string, body []byte) {
 	}
 }
 
-// mayRelay returns the member called wire if it may send something to to now, else nil. The member must be present, and
-// to must be the advert address of a balancer that is present. So members cannot be used to reach anything else.
+// mayRelay returns the node of the member called wire if that member may have a datagram relayed now, and otherwise
+// nil. The member must be present, and the target must be the advert address of a present balancer. So nobody can use
+// members to reach any other address.
 func (c *Cluster) mayRelay(wire string, to netip.AddrPort) *memberlist.Node {
 	if !c.relayServer.admit(wire, time.Now()) {
 		return nil
@@ -362,7 +368,7 @@ func exchange(ctx context.Context, to netip.AddrPort, datagram []byte) ([]byte, 
 			return nil, fmt.Errorf("membership: relay: %w", err)
 		}
 		if netip.AddrPortFrom(from.Addr().Unmap(), from.Port()) != to {
-			continue // came while the socket was not connected yet
+			continue // another sender's datagram, which arrived before the socket was connected
 		}
 		if n > MaxRelay {
 			return nil, errors.New("membership: relay: the answer is too large")

@@ -6,9 +6,10 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/container"
 )
 
-// NetworkIsUp reports whether it is safe to choose the advertised address now: it is given, or the host has a route to a
-// seed. A member keeps that address for good, and a host that is still booting may only have the address of a bridge for
-// its containers. NetworkIsUp sends nothing, but it may look up the names of seeds.
+// NetworkIsUp reports whether it is safe to choose the advertised address now: the Config gives the address, or the
+// host has a route to a seed. Choosing too early is harmful, because a member keeps the address for its whole run, and
+// a host that is still booting may only have the address of a container bridge. NetworkIsUp sends nothing, but it may
+// look up the names of seeds.
 func (cfg Config) NetworkIsUp() bool {
 	if _, given := cfg.givenAddr(); given || len(cfg.Seeds) == 0 {
 		return true
@@ -19,19 +20,19 @@ func (cfg Config) NetworkIsUp() bool {
 	return hostNetwork{source: sourceFor, resolve: cfg.lookUp}.reaches(cfg.Seeds, hasIPv4Uplink())
 }
 
-// reaches reports whether there is a route to one of the seeds. A name may be unknown just because its host has not
-// started yet, so for a name an uplink is enough.
+// reaches reports whether there is a route to one of the seeds. A seed's name may fail to resolve just because its host
+// has not started yet, so for a name it is enough that this host has an uplink (see hasIPv4Uplink).
 func (s hostNetwork) reaches(seeds []string, uplink bool) bool {
 	for _, text := range seeds {
 		parsed, err := parseSeed(text)
 		isName := !parsed.addr.IsValid()
-		if err != nil || isName && uplink { // Open reports the error
+		if err != nil || isName && uplink { // an invalid seed is no reason to wait: Open reports it
 			return true
 		}
 		addrs, _ := s.resolve(parsed)
 		for _, addr := range addrs {
 			from, routed := s.source(addr)
-			makeshift := from.IsLinkLocalUnicast() && !addr.Addr().IsLinkLocalUnicast() // as while DHCP is late
+			makeshift := from.IsLinkLocalUnicast() && !addr.Addr().IsLinkLocalUnicast() // as on a host that waits for DHCP
 			if routed && !makeshift {
 				return true
 			}

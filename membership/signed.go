@@ -16,11 +16,11 @@ import (
 //
 //  1. The sender sends the plain command. A member that needs no signature carries it out, as older versions do.
 //  2. Otherwise the member refuses it with [ErrNotSigned] and a challenge.
-//  3. The sender sends it again as a cmdSigned, whose signature covers the challenge, the runs of both ends, the number and
-//     the command.
+//  3. The sender sends it again as a cmdSigned, whose signature covers the challenge, the wire names of both ends,
+//     the command's id and the command.
 //
-// A recorded command is therefore useless to any other member or run, and after challengeTime. Until then the receiver
-// remembers its number.
+// A recorded command therefore cannot be replayed to any other member or run, nor after challengeTime. Until then the
+// receiver remembers the command's id, and so recognizes a replay.
 
 // challengeTime is how long a challenge is valid. It covers all tries of a command.
 const challengeTime = 2 * commandTries * commandTimeout
@@ -29,7 +29,8 @@ const challengeTime = 2 * commandTries * commandTimeout
 // text to their operators.
 var ErrNotSigned = errors.New("it needs a signature by its balancer key; run the command on a balancer that has that key and the newest version")
 
-// challenges are made of the time since the start of this run and its HMAC, so that they need not be stored.
+// challenges issues and checks challenges. A challenge is the time since the start of this run, followed by an HMAC of
+// that time, so issued challenges need not be stored.
 type challenges struct {
 	began  time.Time
 	secret [32]byte
@@ -50,7 +51,8 @@ func (c challenges) issue(now time.Time) []byte {
 	return h.Sum(b)[:challengeSize]
 }
 
-// issuedAt returns when this run issued a challenge of challengeSize bytes, if it did.
+// issuedAt returns when a challenge was issued, and whether this run has really issued it. The challenge must have
+// challengeSize bytes.
 func (c challenges) issuedAt(challenge []byte) (time.Time, bool) {
 	at := c.began.Add(time.Duration(binary.BigEndian.Uint64(challenge)))
 	return at, hmac.Equal(challenge, c.issue(at))
@@ -87,7 +89,7 @@ func unwrap(o command) (command, *signature, error) {
 	return o, s, nil
 }
 
-// changes reports whether a command changes this member.
+// changes reports whether a command changes this member, and may therefore need a signature.
 func (c *Cluster) changes(o command) bool {
 	if o.op == cmdAsk {
 		return c.cfg.NeedsSignature != nil && c.cfg.NeedsSignature(o.body)

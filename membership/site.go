@@ -11,16 +11,18 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/siteid"
 )
 
-// Members try addresses that nobody has configured: those of an earlier run, and those of the dead. On a cloned machine, or
-// once an address is used again, these lead to another site that has the same keys. So balancers announce their site, and
-// both ends of a join compare the balancers that they know.
+// A site is one installation of a cluster. Members try addresses that nobody has configured: addresses from the
+// snapshot of an earlier run, and addresses of failed members. On a cloned machine, or once an address is reused, such
+// an address can lead to another site that has the same keys. So balancers announce an ID of their site (see package
+// siteid), and both ends of a join compare the IDs of the balancers that they know.
 
 // maxCompared limits the balancers of each side that are compared.
 const maxCompared = 64
 
 var errOtherSite = errors.New("the other side belongs to another site with the same gossip key")
 
-// NotifyMerge refuses to join the members of another site. An agent accepts the site that its seeds are meant for.
+// NotifyMerge refuses to merge with the members of another site. An agent makes an exception if its seeds name that
+// other site, so that an operator can move the agent there.
 func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	ours, theirs := d.c.presentSites(), sitesOf(nodes)
 	if !siteid.Apart(ours, theirs) || d.c.cfg.Meta.Role == RoleAgent && siteid.Wanted(*d.c.seedNames.Load(), ours, theirs) {
@@ -66,7 +68,8 @@ func (c *Cluster) ownSite(self netip.Addr) siteid.ID {
 	return siteid.New(self, c.cfg.VIPs, *c.seedNames.Load(), peers)
 }
 
-// keepSite announces this node's site whenever its seeds or its peers have changed that, until ctx ends.
+// keepSite announces this node's site ID again whenever a change of the seeds or of the other balancers has changed the
+// ID. It returns when ctx ends.
 func (c *Cluster) keepSite(ctx context.Context) {
 	for {
 		select {
@@ -86,9 +89,11 @@ func (c *Cluster) announceSite(ctx context.Context) {
 	if c.hasLeft || next.site.Equal(c.ownStatement.site) {
 		return
 	}
-	if b, err := next.encode(); err == nil { // otherwise the tags leave no room, and the former site stays
-		ctx, cancel := context.WithTimeout(ctx, leaveGossip) // a goodbye must not wait for a peer that is off
+	// If Meta leaves no room for the new site ID, encode fails, and the former ID stays announced.
+	if b, err := next.encode(); err == nil {
+		// Leave needs c.announcing, so do not hold it for long while waiting for a balancer that is off.
+		ctx, cancel := context.WithTimeout(ctx, leaveGossip)
 		defer cancel()
-		_ = c.announce(ctx, next, b, time.Nanosecond) // gossip tells the others
+		_ = c.announce(ctx, next, b, time.Nanosecond) // gossip informs the balancers that were not reached
 	}
 }

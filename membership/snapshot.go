@@ -17,14 +17,14 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
 
-// Bounds of a snapshot.
+// Bounds of a snapshot, the file that keeps the addresses of members for the next run; see Config.Snapshot.
 const (
-	maxSnapshot      = 32               // places in it
-	maxSnapshotBytes = 4096             // of the file; the longest takes 1600
+	maxSnapshot      = 32               // addresses in a snapshot
+	maxSnapshotBytes = 4096             // the file's size limit; the longest valid snapshot takes 1600
 	snapshotInterval = 10 * time.Second // time between two checks for changes
-	firstSnapshot    = time.Second      // the same, until there is a snapshot
-	snapshotRefresh  = time.Hour        // it is rewritten after this time, even without a change
-	snapshotAge      = keepFailed       // one that is older may lead into another cluster
+	firstSnapshot    = time.Second      // time between two checks until this run has written its first snapshot
+	snapshotRefresh  = time.Hour        // the snapshot is rewritten after this time, even without a change
+	snapshotAge      = keepFailed       // an older snapshot is ignored, since its addresses may lead into another cluster
 )
 
 // snapshotHead begins the first line of a snapshot, which ends with the Unix time in seconds. Each other line is the
@@ -90,7 +90,8 @@ var errBadSnapshot = errors.New("the file of members is cut or damaged")
 // members. The Cluster runs without their contents.
 func (c *Cluster) DamagedFiles() []error { return slices.Clone(c.damaged) }
 
-// loadSnapshot refuses an old snapshot, unless anyAge is set. That is for an agent whose key keeps it out of other clusters.
+// loadSnapshot reads the addresses in a snapshot. It refuses a snapshot older than snapshotAge, unless anyAge is set.
+// anyAge is for an agent with a gossip key, since the key keeps that agent out of other clusters.
 func loadSnapshot(s store, now time.Time, anyAge bool) ([]netip.AddrPort, error) {
 	b, err := s.load()
 	if err != nil {
@@ -106,8 +107,8 @@ func loadSnapshot(s store, now time.Time, anyAge bool) ([]netip.AddrPort, error)
 	return addrs, nil
 }
 
-// keepSnapshot writes the addresses of the present members to the snapshot, at each change and when ctx ends. The
-// snapshot of an earlier run stays until another member is there.
+// keepSnapshot writes the addresses of the members to the snapshot, when a periodic check finds a change and when ctx
+// ends. The snapshot of an earlier run stays until another member is present.
 func (c *Cluster) keepSnapshot(ctx context.Context) {
 	s := c.snapshotStore()
 	if s == nil {
@@ -145,9 +146,10 @@ func (c *Cluster) keepSnapshot(ctx context.Context) {
 	}
 }
 
-// snapshotAddrs returns the addresses to keep: an agent's VIPs, present balancers, failed ones, and then present agents. It
-// returns none while no other member is there. An agent without a balancer keeps the beginning of its last snapshot, which is
-// its way back to them.
+// snapshotAddrs returns the addresses to store, in this order: the VIPs that an agent has learned, present balancers,
+// failed balancers, and present agents. It returns nil while no other member is present. If an agent sees no present
+// balancer, the first addresses of its previous snapshot, last, follow the VIPs, because they are the agent's way back
+// to the balancers.
 func (c *Cluster) snapshotAddrs(last []netip.AddrPort) []netip.AddrPort {
 	type place struct {
 		addr netip.AddrPort
@@ -183,7 +185,7 @@ func (c *Cluster) snapshotAddrs(last []netip.AddrPort) []netip.AddrPort {
 	return firstDistinct(maxSnapshot, c.learnedVIPs(), addrs)
 }
 
-// store keeps a snapshot. load reads a bounded amount.
+// store is where a snapshot is kept. Its load method reads only a bounded number of bytes.
 type store interface {
 	name() string
 	load() ([]byte, error)
@@ -201,7 +203,7 @@ func (c *Cluster) snapshotStore() store {
 	return nil
 }
 
-// pathStore is a file that may be replaced.
+// pathStore is the path of a snapshot file that this process may open and replace itself.
 type pathStore string
 
 func (p pathStore) name() string { return string(p) }
@@ -218,7 +220,7 @@ func (p pathStore) load() ([]byte, error) {
 // save replaces the file as a whole, or leaves it as it is.
 func (p pathStore) save(b []byte) error { return statefile.Replace(string(p), b, 0o600) }
 
-// openStore is a file that was opened by the caller.
+// openStore is a snapshot file that the caller of Open has opened; see Config.SnapshotFile.
 type openStore struct{ f *os.File }
 
 func (o openStore) name() string { return o.f.Name() }

@@ -17,14 +17,14 @@ import (
 )
 
 // socketTransport carries gossip over one TCP and one UDP socket of the same port. memberlist's own transport takes 64
-// KiB of new memory for each datagram, however small. In an idle member, collecting that garbage was the greatest
-// cost.
+// KiB of new memory for each datagram, however small. In an idle member, collecting that garbage would be the
+// greatest cost.
 type socketTransport struct {
 	tcp       net.Listener
 	udp       *net.UDPConn
-	datagrams datagrams // of udp
+	datagrams datagrams // reads from and writes to udp
 	advertise netip.AddrPort
-	turnsAway func(netip.Addr) bool // the senders whose datagrams are dropped
+	turnsAway func(netip.Addr) bool // reports whether a sender's datagrams are to be dropped
 	log       *slog.Logger
 
 	packets chan *memberlist.Packet
@@ -39,8 +39,8 @@ var _ memberlist.NodeAwareTransport = (*socketTransport)(nil)
 
 const (
 	maxDatagram   = 64 << 10
-	receiveBuffer = 2 << 20                // of the kernel, for a moment in which hundreds gossip at once
-	acceptPause   = 100 * time.Millisecond // after an error, such as too many open files
+	receiveBuffer = 2 << 20                // the UDP socket's buffer, for bursts in which hundreds of members gossip at once
+	acceptPause   = 100 * time.Millisecond // the pause after a failed accept or read, as with too many open files
 	portAttempts  = 10
 )
 
@@ -70,7 +70,8 @@ func newSocketTransport(bind netip.AddrPort, advertise netip.Addr, streams *conn
 	return t, nil
 }
 
-// listenBoth opens both sockets. A port that the kernel chooses for TCP can be taken for UDP; then it chooses another one.
+// listenBoth opens the TCP and the UDP socket on one port. If the kernel chooses the port for TCP, that port may be in
+// use for UDP; listenBoth then tries again, up to portAttempts times.
 func listenBoth(bind netip.AddrPort) (*net.TCPListener, *net.UDPConn, error) {
 	for attempt := 1; ; attempt++ {
 		tcp, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(bind))
@@ -133,7 +134,7 @@ func (t *socketTransport) receive() {
 	}
 }
 
-// FinalAdvertiseAddr returns the address chosen before.
+// FinalAdvertiseAddr returns the address that was passed to newSocketTransport, with the port that is bound.
 func (t *socketTransport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return t.advertise.Addr().AsSlice(), int(t.advertise.Port()), nil
 }

@@ -18,31 +18,34 @@ const (
 	keepFailed      = 24 * time.Hour // how long a failed member is shown and tried again
 	keepLeft        = time.Hour      // how long a member that left is shown
 	maxAbsent       = 1024           // failed and left members together
-	maxIncarnations = 16384          // runs known at once; further ones are refused
-	maxEarly        = 256            // kept announcements of runs that gossip has not reported yet
-	maxContenders   = 8              // runs of one name that contests looks at
+	maxIncarnations = 16384          // runs that the table holds at once; further runs are refused
+	maxEarly        = 256            // entries in table.early
+	maxContenders   = 8              // runs of one name that duplicates returns
 )
 
-// incarnation is one run of a member. For memberlist it is a node.
+// incarnation is one run of a member: one life of its process. memberlist treats each run as a separate node.
 type incarnation struct {
-	wire      string
-	start     int64 // in ms, by its host's clock: comparable between runs on one host only
+	wire      string // the wire name, by which memberlist knows this run
+	start     int64  // when the run began, in Unix ms by its host's clock; comparable only between runs on one host
 	addr      netip.AddrPort
 	announced announcement
-	raw       []byte // what gossip said last, as it came: memberlist's, not to be changed
-	alive     bool   // memberlist says so
+	raw       []byte // the announcement last gossiped, still encoded; memberlist owns it, so it must not be changed
+	alive     bool   // memberlist considers this run alive
 
-	suspect     bool // this node's last probe was not answered
-	superseded  bool // a later run has its address, so it is gone, even while memberlist still lists it
-	synced      bool // this node has exchanged the whole state with it, so it knows this node
-	unreachable bool // Verify has found it dead, even while memberlist still lists it
+	suspect     bool // the run has not answered this node's last probe
+	superseded  bool // a later run has the same address, so this run is gone, even while memberlist still lists it
+	synced      bool // this node has exchanged its whole state with the run, so the run knows this node
+	unreachable bool // Verify has found the run dead, even while memberlist still lists it
 }
 
 func (r *incarnation) present() bool {
 	return r.alive && !r.superseded && !r.unreachable && !r.announced.leaving
 }
 
-// countedAt returns the address against whose limit r counts, or the zero Addr once r has ended.
+// awaitsGossip reports whether Verify has found r dead while memberlist still considers r alive.
+func (r *incarnation) awaitsGossip() bool { return r.alive && r.unreachable }
+
+// countedAt returns the address under which admission counts r towards maxPerAddr, or the zero Addr once r has ended.
 func (r *incarnation) countedAt() netip.Addr {
 	if !r.alive {
 		return netip.Addr{}
@@ -61,21 +64,21 @@ func (r *incarnation) node() *memberlist.Node {
 	return &memberlist.Node{Name: r.wire, Addr: r.addr.Addr().AsSlice(), Port: r.addr.Port()}
 }
 
-// entry is all that is known under one name.
+// entry is all that is known about one member name.
 type entry struct {
-	incarnations []*incarnation // those that are present or still alive to memberlist, and current
-	current      *incarnation   // the one that is shown
-	shown        Member         // the member as in the last event
-	conflict     string         // wire name of the live run that a conflict was reported about
+	incarnations []*incarnation // the runs that memberlist considers alive, and also current
+	current      *incarnation   // the run that represents the member to the user; see choose
+	shown        Member         // the Member that the user sees, built from current
+	conflict     string         // wire name of the second live run, once an EventConflict has reported it
 }
 
-// table combines memberlist's nodes into members, and finds out what happened. It is pure: it has no lock and no clock.
-// A change first goes to the runs; then settle compares what should be shown with what was shown.
+// table combines memberlist's nodes into members, and derives the events. It is pure: it has no lock and no clock. Each
+// change is first applied to the runs. Then reconcile compares the resulting Member with the one shown before.
 type table struct {
-	self         string // own wire name
+	self         string // this node's wire name
 	entries      map[string]*entry
 	incarnations map[string]*incarnation // by wire name
-	early        map[string]announcement
+	early        map[string]announcement // announcements sent directly by runs that gossip has not reported yet
 	entry        *admission
 	mayConflict  bool // set when a name may have two live runs; see resolveConflicts
 }
@@ -84,8 +87,8 @@ func newTable(self string) *table {
 	return &table{self: self, entries: map[string]*entry{}, incarnations: map[string]*incarnation{}, early: map[string]announcement{}, entry: newAdmission()}
 }
 
-// markAlive notes that memberlist considers the incarnation called wire alive, at addr, with the announcement said. The wire name must
-// be valid.
+// markAlive records that memberlist considers the run with this wire name alive, at addr and with this announcement.
+// The wire name must be valid.
 func (t *table) markAlive(wire string, addr netip.AddrPort, announced announcement, now time.Time) []Event {
 	name, start, _ := parseWireName(wire)
 	r := t.incarnations[wire]
@@ -105,7 +108,7 @@ func (t *table) markAlive(wire string, addr netip.AddrPort, announced announceme
 	if !slices.Contains(e.incarnations, r) {
 		e.incarnations = append(e.incarnations, r)
 	}
-	if announced.seq >= r.announced.seq { // else a direct push was faster than gossip
+	if announced.seq >= r.announced.seq { // otherwise a newer announcement has already arrived directly
 		r.announced = announced
 	}
 	t.entry.moved(r.countedAt(), addr.Addr())
@@ -113,7 +116,7 @@ func (t *table) markAlive(wire string, addr netip.AddrPort, announced announceme
 	for _, o := range e.incarnations {
 		switch {
 		case o == r || !o.present():
-		case o.addr == addr: // one host, one clock: the later run has replaced the earlier
+		case o.addr == addr: // both start times come from one host's clock, so the later run has replaced the earlier
 			o.superseded = o.start <= r.start && o.wire != t.self
 			r.superseded = !o.superseded
 		default:
@@ -123,7 +126,7 @@ func (t *table) markAlive(wire string, addr netip.AddrPort, announced announceme
 	return t.reconcile(name, e, now)
 }
 
-// pushed notes an announcement that the incarnation called wire has sent directly.
+// pushed records an announcement that the run with this wire name has sent directly, not by gossip.
 func (t *table) pushed(wire string, announced announcement, now time.Time) []Event {
 	r := t.incarnations[wire]
 	if r == nil {
@@ -140,7 +143,7 @@ func (t *table) pushed(wire string, announced announcement, now time.Time) []Eve
 	return t.reconcile(name, t.entries[name], now)
 }
 
-// gone notes that memberlist considers the incarnation called wire dead.
+// gone records that memberlist considers the run with this wire name dead.
 func (t *table) gone(wire string, now time.Time) []Event {
 	r := t.incarnations[wire]
 	if r == nil {
@@ -152,13 +155,14 @@ func (t *table) gone(wire string, now time.Time) []Event {
 	e := t.entries[name]
 	for _, o := range e.incarnations {
 		if o.addr == r.addr {
-			o.superseded = false // the wrong run was chosen if that host's clock was set back
+			// If that host's clock was set back, markAlive has marked the newer run as superseded. Undo that.
+			o.superseded = false
 		}
 	}
 	return t.reconcile(name, e, now)
 }
 
-// suspect notes whether the incarnation called wire has answered this node's last probe. It causes no event.
+// suspect records whether the run with this wire name has missed this node's last probe. It causes no event.
 func (t *table) suspect(wire string, suspect bool, now time.Time) {
 	r := t.incarnations[wire]
 	if r == nil || r.suspect == suspect || wire == t.self {
@@ -169,8 +173,8 @@ func (t *table) suspect(wire string, suspect bool, now time.Time) {
 	t.reconcile(name, t.entries[name], now)
 }
 
-// markUnreachable notes whether Verify takes the incarnation called wire for dead. A run that another one has replaced
-// at its address does not come back: the sign of life was that one's.
+// markUnreachable records whether Verify considers the run with this wire name dead. A run stays unreachable if another
+// run has replaced it at its address, because the sign of life then came from that other run.
 func (t *table) markUnreachable(wire string, unreachable bool, now time.Time) []Event {
 	r := t.incarnations[wire]
 	if r == nil {
@@ -182,7 +186,7 @@ func (t *table) markUnreachable(wire string, unreachable bool, now time.Time) []
 	return t.reconcile(name, e, now)
 }
 
-// reconcile chooses the run to show, and returns the events since the last time.
+// reconcile chooses the run that represents the member, updates e.shown, and returns the event for that change, if any.
 func (t *table) reconcile(name string, e *entry, now time.Time) []Event {
 	e.current = t.choose(e)
 	e.incarnations = slices.DeleteFunc(e.incarnations, func(r *incarnation) bool {
@@ -206,7 +210,7 @@ func (t *table) reconcile(name string, e *entry, now time.Time) []Event {
 		ev.Kind = EventLeave
 	case before && !after:
 		ev.Kind = EventFail
-	case before && after && (was.Addr != e.shown.Addr || was.Port != e.shown.Port || !was.Meta.Equal(e.shown.Meta)):
+	case before && after && addrOrMetaDiffers(was, e.shown):
 		ev.Kind = EventUpdate
 	default:
 		return nil
@@ -214,8 +218,12 @@ func (t *table) reconcile(name string, e *entry, now time.Time) []Event {
 	return []Event{ev}
 }
 
-// choose returns the run to show: this node's own; else the one that is shown, as long as it is present; else the
-// latest present one; else the one that was shown last.
+func addrOrMetaDiffers(a, b Member) bool {
+	return a.Addr != b.Addr || a.Port != b.Port || !a.Meta.Equal(b.Meta)
+}
+
+// choose returns the run that represents the member. In order of preference that is: this node's own run; the current
+// run, as long as it is present; the present run that started last; the current run, although it is absent.
 func (t *table) choose(e *entry) *incarnation {
 	if e.current != nil && (e.current.wire == t.self || e.current.present()) {
 		return e.current
@@ -253,7 +261,8 @@ func (t *table) show(name string, r *incarnation) Member {
 	return m
 }
 
-// duplicates returns, by name, the present runs of names that more than one of them uses. They differ in address.
+// duplicates returns the names that have more than one present run, each with those runs. The runs of a name differ in
+// their address. For all other names it clears the reported conflict.
 func (t *table) duplicates() map[string][]incarnation {
 	found := map[string][]incarnation{}
 	for name, e := range t.entries {
@@ -272,8 +281,9 @@ func (t *table) duplicates() map[string][]incarnation {
 	return found
 }
 
-// duplicated notes which runs of name (by wire name) have just answered a probe. If the shown one is silent and another
-// is not, the other one is shown. If both are live, that is a conflict, which is reported once.
+// duplicated takes the results of probing the runs of name; answered is keyed by wire name. If the current run was
+// silent and another run has answered, that other run becomes current. If both are alive, that is a conflict, which is
+// reported once.
 func (t *table) duplicated(name string, answered map[string]bool, now time.Time) []Event {
 	e := t.entries[name]
 	if e == nil {
@@ -281,7 +291,8 @@ func (t *table) duplicated(name string, answered map[string]bool, now time.Time)
 	}
 	var other *incarnation
 	for _, r := range e.incarnations {
-		if r != e.current && r.present() && answered[r.wire] && (other == nil || r.start > other.start) {
+		liveRival := r != e.current && r.present() && answered[r.wire]
+		if liveRival && (other == nil || r.start > other.start) {
 			other = r
 		}
 	}
@@ -312,13 +323,15 @@ func (t *table) members() []Member {
 	return all
 }
 
-// expire drops members that were absent for too long. If there are too many, it drops those whose time ends first, so
-// that members which come and go do not displace a failed one, which is still tried again.
+// expire drops members that have been absent for too long. If more than maxAbsent remain, it drops those that would
+// expire first. So members that keep joining and leaving do not displace a failed member, which the rejoin loop still
+// tries to reach.
 func (t *table) expire(now time.Time) {
 	var absent []string
 	for name, e := range t.entries {
 		switch {
-		case e.shown.State.Present(), e.current.alive && e.current.unreachable: // memberlist would not report it again
+		case e.shown.State.Present():
+		case e.current.awaitsGossip(): // memberlist still lists this run, and would not report it again if it were dropped
 		case now.After(e.keptUntil()):
 			t.forget(name)
 		default:
@@ -358,15 +371,16 @@ func (t *table) drop(r *incarnation) {
 	}
 }
 
-// Two live runs of one name are probed again after this time, and each time after twice as long.
+// The runs of a name that has several present runs are probed again after firstConflictCheck. The pause then doubles
+// each time, up to lastConflictCheck.
 const (
 	firstConflictCheck = time.Second
 	lastConflictCheck  = 30 * time.Second
-	maxConflicts       = 8 // names looked at per round
+	maxConflicts       = 8 // names whose runs are probed in one round
 )
 
-// resolveConflicts finds out, when two runs use one name at different addresses, which of them live. If only one does, the
-// member was created again elsewhere, and that run is shown at once. If both live, it is a conflict.
+// resolveConflicts finds out which runs are alive when two runs use one name at different addresses. If only one is
+// alive, the member was restarted elsewhere, and that run is shown at once. If both are alive, it is a conflict.
 func (c *Cluster) resolveConflicts(ctx context.Context) {
 	retry := backoff.Backoff{Min: firstConflictCheck, Max: lastConflictCheck}
 	for ctx.Err() == nil {
@@ -389,7 +403,7 @@ func (c *Cluster) resolveConflicts(ctx context.Context) {
 	}
 }
 
-// conflictRound probes the runs of contested names and returns how many names there are.
+// conflictRound probes the runs of names that have several present runs, and returns how many such names there are.
 func (c *Cluster) conflictRound(ctx context.Context) int {
 	c.mu.Lock()
 	found := c.table.duplicates()

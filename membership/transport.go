@@ -23,17 +23,17 @@ import (
 
 // Bounds of TCP connections to other members.
 const (
-	// connectTimeout allows one lost SYN to be repeated (after 1 s). memberlist would wait for streamTimeout, and so
-	// find a host that comes back later than a new attempt does.
+	// connectTimeout allows one lost SYN to be repeated (after 1 s). memberlist would wait for streamTimeout, but
+	// a fresh attempt finds a host that comes back sooner than the old attempt's next SYN does.
 	connectTimeout = 1500 * time.Millisecond
-	streamTimeout  = 3 * time.Second // everything on one stream together
+	streamTimeout  = 3 * time.Second // the deadline for all reads and writes on one stream
 )
 
-// Bounds of incoming streams together. A stream proves the key only with its last byte, and memberlist would keep 20 MiB
-// of each until then.
+// Limits for all incoming streams together. They are needed because a stream proves that its sender has the key only
+// with its last byte, and until then memberlist would buffer up to 20 MiB for each stream.
 const (
 	maxStreams     = 1024
-	maxStreamBytes = 12 << 20 // a state of maxIncarnations members fits
+	maxStreamBytes = 12 << 20 // enough for the state of a cluster with maxIncarnations members
 )
 
 // newStreamLimiter returns the limiter of incoming streams, in which members have a larger share than other hosts.
@@ -52,8 +52,8 @@ func (c *Cluster) newStreamLimiter() *connlimit.Limiter {
 // DroppedStreams returns how many incoming TCP connections were closed because of a limit.
 func (c *Cluster) DroppedStreams() uint64 { return c.streams.Dropped() }
 
-// boundedTransport limits the time of every outgoing stream (memberlist sets no deadline on some of them), and informs
-// attempts to join when they are connected.
+// boundedTransport limits the time of every outgoing stream (memberlist sets no deadline on some of them). It also
+// tells a join attempt when its connection has been accepted; see attempts.
 type boundedTransport struct {
 	memberlist.NodeAwareTransport
 	attempts *attempts
@@ -78,9 +78,10 @@ func (t boundedTransport) DialAddressTimeout(a memberlist.Address, timeout time.
 	return conn, nil
 }
 
-// attempts are the joins under way. memberlist's error does not distinguish a host that is off from one that is busy.
-// So each attempt uses a name of its own in place of the node's, which is not needed, and this transport sees that
-// name.
+// attempts tracks the joins under way, to learn whether their TCP connections were accepted. memberlist's error does
+// not distinguish a host that is off from one that is busy. So each attempt passes a unique name to memberlist's Join
+// in place of the node name, which a join does not need. boundedTransport sees that name when it dials, and sets the
+// attempt's flag.
 type attempts struct {
 	mu   sync.Mutex // protects the following
 	next uint64
@@ -122,10 +123,10 @@ type mlLog struct {
 	log       *slog.Logger
 	suspected func(wire string)
 	strangers *strangers
-	closed    <-chan struct{} // afterwards errors only come from closing
+	closed    <-chan struct{} // closed by Cluster.Close; later errors are only caused by the shutdown
 
-	window time.Time // when the present linesPer began; log.Logger calls Write one at a time
-	lines  int       // in it, without those of level debug
+	window time.Time // when the current period of linesPer began; no lock, since log.Logger serializes calls of Write
+	lines  int       // lines in the current period, not counting debug lines
 }
 
 const (
@@ -134,14 +135,14 @@ const (
 )
 
 // newLogger returns the logger for memberlist. suspected is called with the wire name of each member that did not
-// answer a probe, since memberlist reports that only in its log. After closed is closed, lines have only the level
-// debug: they are about sockets that no longer exist.
+// answer a probe, since memberlist reports that only in its log. Once the channel closed is closed, all lines are
+// logged at debug level: they are about sockets that no longer exist.
 func newLogger(to *slog.Logger, suspected func(wire string), others *strangers, closed <-chan struct{}) *log.Logger {
 	return log.New(&mlLog{log: to, suspected: suspected, strangers: others, closed: closed}, "", 0)
 }
 
-// strangers are hosts that were refused lately. Such a host tries several times a second, so each is worth one line a
-// minute.
+// strangers is a set of hosts that were refused recently. Such a host tries several times a second, and the set ensures
+// that it is logged only once a minute.
 type strangers struct {
 	mu   sync.Mutex
 	seen map[netip.Addr]time.Time
@@ -167,7 +168,7 @@ func (s *strangers) add(from netip.Addr, now time.Time) (fresh bool) {
 	return true
 }
 
-// forget needs s.mu.
+// forget drops the hosts that were added more than strangerFor ago. The caller must hold s.mu.
 func (s *strangers) forget(now time.Time) {
 	maps.DeleteFunc(s.seen, func(_ netip.Addr, at time.Time) bool { return now.Sub(at) > strangerFor })
 }
@@ -184,7 +185,7 @@ func (s *strangers) list(now time.Time) []netip.Addr {
 // one: at most 16, sorted.
 func (c *Cluster) Strangers() []netip.Addr { return c.strangers.list(time.Now()) }
 
-// Write takes one line.
+// Write logs one line of memberlist's output.
 func (l *mlLog) Write(p []byte) (int, error) {
 	level, text := parseLine(string(p))
 	if rest, ok := strings.CutPrefix(text, "Suspect "); ok {
@@ -192,8 +193,8 @@ func (l *mlLog) Write(p []byte) (int, error) {
 			l.suspected(wire)
 		}
 	}
-	// A restarted member is still probed under its old name for a second or two. That needs no warning.
-	// And 'tandem doctor' connects to see whether this port has a listener.
+	// Two lines need no warning. A restarted member is still probed under its old wire name for a second or two. And
+	// 'tandem doctor' connects without a label, to see whether this port has a listener.
 	if strings.HasPrefix(text, "Got ping for unexpected node") || strings.HasPrefix(text, `discarding stream with unacceptable label ""`) {
 		level = slog.LevelDebug
 	}
@@ -205,7 +206,8 @@ func (l *mlLog) Write(p []byte) (int, error) {
 		level = slog.LevelDebug
 	default:
 	}
-	if _, at, found := strings.Cut(text, " from="); found && level != slog.LevelDebug && strings.HasPrefix(text, "failed to receive: ") && isKeyError(text) {
+	wrongKey := level != slog.LevelDebug && strings.HasPrefix(text, "failed to receive: ") && isKeyError(text)
+	if _, at, found := strings.Cut(text, " from="); found && wrongKey {
 		if from, err := netip.ParseAddrPort(at); err == nil {
 			level = slog.LevelDebug
 			if l.strangers.add(from.Addr().Unmap(), time.Now()) {
@@ -249,13 +251,13 @@ func parseLine(line string) (slog.Level, string) {
 	return level, strings.TrimPrefix(line, "memberlist: ")
 }
 
-// Limits for new runs. A host with a gossip key can invent members. That does not affect known members, and the limits
-// bound its cost.
+// Limits for admitting new runs. A host with the gossip key can invent members. Invented members do not affect known
+// members, and these limits bound what they cost.
 const (
-	newAtOnce       = 2048 // more than ever join at once
-	newPerSecond    = 200  // after that
-	maxPerAddr      = 256  // live runs at one address; maxAbsent bounds the others
-	balancerReserve = 32   // for balancers alone, so that a member that joins after a flood of agents still finds them
+	newAtOnce       = 2048 // the burst: more members than ever join a real cluster at once
+	newPerSecond    = 200  // the sustained rate, once the burst is used up
+	maxPerAddr      = 256  // live runs at one address; maxAbsent limits the runs that have ended
+	balancerReserve = 32   // extra tokens for balancers, so that a member that joins after a flood of agents still finds them
 )
 
 // Errors of admission.
@@ -265,17 +267,19 @@ var (
 	errTooManyNew          = errors.New("too many new members at once")
 )
 
-// admission decides which unknown runs are accepted now: a bucket of newAtOnce, refilled with newPerSecond, and at most
-// maxPerAddr at one address. A real member that is refused is heard of again within seconds. The owner locks it.
+// admission decides which unknown runs are accepted now. It is a token bucket of size newAtOnce, refilled at
+// newPerSecond, and it allows at most maxPerAddr runs at one address. Refusing a real member only delays it, since
+// gossip reports it again within seconds. Cluster.mu protects the admission.
 type admission struct {
-	left   float64
-	at     time.Time
-	byAddr map[netip.Addr]int // runs that memberlist considers alive
+	left   float64            // tokens in the bucket; negative while balancers use balancerReserve
+	at     time.Time          // when the bucket was last refilled
+	byAddr map[netip.Addr]int // by address, the number of runs that memberlist considers alive
 }
 
 func newAdmission() *admission { return &admission{left: newAtOnce, byAddr: map[netip.Addr]int{}} }
 
-// admit returns why a new run at addr must wait, while known runs are known.
+// admit takes a token for a new run at addr, or returns why the run is refused for now. known is the number of runs in
+// the table.
 func (a *admission) admit(addr netip.Addr, role Role, known int, now time.Time) error {
 	switch {
 	case known >= maxIncarnations:
@@ -294,7 +298,8 @@ func (a *admission) admit(addr netip.Addr, role Role, known int, now time.Time) 
 	return nil
 }
 
-// moved notes that a run has moved from one address to another. The zero Addr stands for none.
+// moved records that a run has moved from one address to another. from is the zero Addr for a run that has appeared,
+// and to is the zero Addr for a run that has ended.
 func (a *admission) moved(from, to netip.Addr) {
 	if from == to {
 		return
@@ -307,8 +312,8 @@ func (a *admission) moved(from, to netip.Addr) {
 	}
 }
 
-// delegate has the functions that memberlist calls. For most calls memberlist holds its node lock. So they never block
-// or call memberlist, and Cluster.mu is always taken after that lock, never before.
+// delegate has the methods that memberlist calls. During most of these calls memberlist holds its node lock. So the
+// methods never block or call memberlist, and Cluster.mu is always taken after that lock, never before.
 type delegate struct{ c *Cluster }
 
 var (
@@ -328,7 +333,7 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	d.c.mu.Lock()
 	defer d.c.mu.Unlock()
 	r := d.c.table.incarnations[n.Name]
-	if r != nil && r.repeats(n) { // nearly always: there is nothing to decode
+	if r != nil && r.repeats(n) { // the usual case: nothing has changed, so there is nothing to decode
 		d.c.table.suspect(n.Name, false, time.Now())
 		return nil
 	}
@@ -356,7 +361,7 @@ func (d delegate) NotifyUpdate(n *memberlist.Node) { d.handleAlive(n) }
 func (d delegate) handleAlive(n *memberlist.Node) {
 	addr, announced, err := readNode(n)
 	if err != nil {
-		return // not possible: NotifyAlive has refused it
+		return // cannot happen: NotifyAlive has refused invalid nodes
 	}
 	d.c.updateTable(func(now time.Time) []Event {
 		events := d.c.table.markAlive(n.Name, addr, announced, now)
@@ -389,7 +394,7 @@ func (d delegate) NotifyMsg(b []byte) {
 		}
 		d.c.updateTable(func(now time.Time) []Event { return d.c.table.pushed(wire, announced, now) })
 	case framePayload:
-		name, _, _ := parseWireName(wire) // decodeFrame has checked it
+		name, _, _ := parseWireName(wire) // decodeFrame has validated the wire name
 		select {
 		case d.c.inbox <- Message{From: name, Payload: append([]byte(nil), body...)}:
 		default:
@@ -403,7 +408,7 @@ func (d delegate) NotifyMsg(b []byte) {
 		case err != nil:
 			d.c.count(&d.c.stats.BadMessages)
 		default:
-			r.body = slices.Clone(r.body) // b is memberlist's
+			r.body = slices.Clone(r.body) // memberlist may reuse b after this call
 			d.c.commands.reported(wire, r)
 		}
 	case frameRelay:

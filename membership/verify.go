@@ -10,21 +10,21 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Constants of a verification.
+// Constants of a verification. A witness is another member that this node asks to probe the agent in doubt.
 const (
-	verifyAbove  = 8                      // members; among fewer, gossip comes to each one soon enough
-	verifyRound  = 100 * time.Millisecond // between two probes
-	verifyRounds = 6                      // with witnesses, after a first one without
-	minSilences  = 2                      // probes of witnesses that must have failed
-	knockEvery   = 10                     // rounds between two TCP connections
-	maxVerifying = 512                    // members at once; gossip finds the others
+	verifyAbove  = 8                      // Verify acts only above this many members; in a smaller cluster gossip is fast enough
+	verifyRound  = 100 * time.Millisecond // the time between two probes
+	verifyRounds = 6                      // rounds with witnesses, after a first probe by this node alone
+	minSilences  = 2                      // probes by witnesses that must have failed before the agent counts as dead
+	knockEvery   = 10                     // rounds between two attempts to connect to the agent by TCP
+	maxVerifying = 512                    // agents being verified at once; further ones are left to gossip
 )
 
-// A verification is what this node has heard about one run since Verify.
+// A verification collects what this node has heard about one run of an agent since Verify was called.
 type verification struct {
-	alive    chan struct{} // capacity 1: it has answered this node or a witness
-	silences atomic.Int32  // probes of witnesses that it has not answered
-	inTouch  atomic.Bool   // another agent has answered this node
+	alive    chan struct{} // signalled when the agent has answered this node or a witness; capacity 1
+	silences atomic.Int32  // probes by witnesses that the agent has not answered
+	inTouch  atomic.Bool   // another agent has answered this node, so this node is not cut off itself
 }
 
 // Verify finds out at once whether the agent called name still lives. It is for a balancer whose health check of that
@@ -35,7 +35,7 @@ type verification struct {
 //   - It has answered none of seven probes, and its host has accepted no TCP connection.
 //   - Other members have probed it, too. At least two of these probes have failed, and none was answered. Members of
 //     older versions do not take part.
-//   - Another agent has answered this node, which has not stood still.
+//   - This node is not at fault itself: another agent has answered it, and its process has not stalled meanwhile.
 //
 // Only this node draws that conclusion. It goes on probing until gossip agrees, and the first answer brings the agent
 // back. In all other cases, and among up to eight members, gossip alone decides.
@@ -43,7 +43,8 @@ func (c *Cluster) Verify(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.table.entries[name]
-	if c.closed || e == nil || !e.current.present() || e.shown.Meta.Role != RoleAgent || len(c.table.incarnations) <= verifyAbove {
+	presentAgent := e != nil && e.current.present() && e.shown.Meta.Role == RoleAgent
+	if c.closed || !presentAgent || len(c.table.incarnations) <= verifyAbove {
 		return
 	}
 	node := e.current.node()
@@ -106,11 +107,12 @@ func (c *Cluster) staysSilent(v *verification, d time.Duration) bool {
 	return false
 }
 
-// probeRound probes node, and asks a balancer and two agents to do the same. Each round takes other ones, since they
-// may be dead as well.
+// probeRound probes node, and asks one balancer and two agents to do the same. Each round asks different witnesses,
+// since a witness may be dead as well.
 func (c *Cluster) probeRound(round int, node *memberlist.Node, v *verification, balancers, agents []*memberlist.Node) {
 	c.ping(node, func() { wake(v.alive) })
-	if round%knockEvery == 0 { // a kernel accepts connections for an agent that gets no processor
+	// Try TCP, too: if the agent is alive but starved of processor time, its kernel still accepts connections.
+	if round%knockEvery == 0 {
 		c.spawn(func() {
 			if c.ml.SendReliable(node, encodeFrame(framePush, c.wire, *c.metaBytes.Load())) == nil {
 				wake(v.alive)
@@ -132,20 +134,22 @@ func (c *Cluster) probeRound(round int, node *memberlist.Node, v *verification, 
 
 // ping probes node once, and calls answered if it answers. It does not block.
 func (c *Cluster) ping(node *memberlist.Node, answered func()) {
-	go func() { // which ends by itself, as memberlist's own probes do
+	go func() { // the goroutine ends by itself when the ping times out, as memberlist's own probes do
 		if _, err := c.ml.Ping(node.Name, &net.UDPAddr{IP: node.Addr, Port: int(node.Port)}); err == nil {
 			answered()
 		}
 	}()
 }
 
-// witnesses returns the other members that are not in doubt themselves. The agents are in random order.
+// witnesses returns the other present members that are neither suspect nor being verified. The agents are in random
+// order.
 func (c *Cluster) witnesses() (balancers, agents []*memberlist.Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for wire, r := range c.table.incarnations {
+		inDoubt := r.suspect || c.verifying[wire] != nil
 		switch {
-		case wire == c.wire || !r.present() || r.suspect || c.verifying[wire] != nil:
+		case wire == c.wire || !r.present() || inDoubt:
 		case r.announced.meta.Role == RoleBalancer:
 			balancers = append(balancers, r.node())
 		default:
@@ -161,10 +165,11 @@ func (c *Cluster) awaitsGossip(wire string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r := c.table.incarnations[wire]
-	return r != nil && r.alive && r.unreachable
+	return r != nil && r.awaitsGossip()
 }
 
-// handleProbe probes the run called target for the balancer called wire, and reports the result. It does not block.
+// handleProbe makes this node a witness: it probes the run called target for the balancer called wire, and sends that
+// balancer the result. It reports no silence if this process was stalled during the probe. It does not block.
 func (c *Cluster) handleProbe(wire, target string) {
 	back, role := c.commandSender(wire)
 	node := c.nodeByWire(target)

@@ -5,11 +5,13 @@ import (
 	"slices"
 )
 
-// maxLearned limits the VIPs that an agent remembers. Balancers announce different ones while a VIP is being changed.
+// maxLearned limits the VIPs that an agent remembers. It exceeds MaxVIPs because the balancers announce different VIPs
+// while a VIP is being changed.
 const maxLearned = 2 * MaxVIPs
 
-// learnVIPs makes an agent note the VIPs of the present balancers, if one of the events is about a balancer. It keeps the
-// last ones when all balancers are gone, since their successors will be there. The caller must hold c.mu.
+// learnVIPs makes an agent remember the VIPs of the present balancers, if one of the events is about a balancer. When
+// all balancers are gone, the agent keeps the last VIPs, since new balancers will be reachable at them. The caller must
+// hold c.mu.
 func (c *Cluster) learnVIPs(events []Event) {
 	if c.cfg.Meta.Role != RoleAgent || !slices.ContainsFunc(events, func(ev Event) bool { return ev.Member.Meta.Role == RoleBalancer }) {
 		return
@@ -25,7 +27,7 @@ func (c *Cluster) learnVIPs(events []Event) {
 	}
 }
 
-// learnedVIPs returns the VIPs of learnVIPs. They must not be changed.
+// learnedVIPs returns the VIPs that learnVIPs has remembered. The caller must not change the slice.
 func (c *Cluster) learnedVIPs() []netip.AddrPort {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,7 +9,7 @@
 // Packets wait in a buffered inbox for each host. If it is full they are dropped, as by a kernel, so a dead host never
 // stalls those that send to it. Streams are pipes. Nothing here starts a goroutine.
 //
-// Beside gossip, a Network can answer the datagrams that one member carries for another: see [Network.Answer], and
+// Besides gossip, a Network can answer the datagrams that one member relays for another: see [Network.Answer], and
 // [Transport.Exchange] for Config.Exchange.
 package membershiptest
 
@@ -41,14 +41,14 @@ type Network struct {
 	mu     sync.Mutex // protects the following
 	hosts  map[netip.Addr]*Transport
 	ports  map[netip.AddrPort]AnswerFunc
-	vips   map[netip.Addr]netip.Addr // the address of the host that has the VIP
-	cut    map[[2]netip.Addr]bool    // from, to
-	opened map[netip.Addr]int        // streams, so far
+	vips   map[netip.Addr]netip.Addr // maps a VIP to the address of the host that has it
+	cut    map[[2]netip.Addr]bool    // the broken paths, as {from, to}
+	opened map[netip.Addr]int        // how many streams have been opened to each host
 	loss   float64
 	rand   *rand.Rand
 }
 
-// New returns a network without hosts. Its losses are drawn from seed.
+// New returns a network without hosts. seed seeds the random choice of the packets that are lost.
 func New(seed uint64) *Network {
 	return &Network{
 		hosts: map[netip.Addr]*Transport{}, vips: map[netip.Addr]netip.Addr{}, ports: map[netip.AddrPort]AnswerFunc{}, cut: map[[2]netip.Addr]bool{}, opened: map[netip.Addr]int{},
@@ -81,7 +81,8 @@ func (n *Network) MoveVIP(vip, addr string) {
 // AnswerFunc returns the answer to a datagram from the host from, or nil for none.
 type AnswerFunc func(from netip.Addr, datagram []byte) []byte
 
-// Answer makes answer reply to datagrams for addr, an address and port. The host at that address must be up.
+// Answer registers the function that replies to datagrams for addr, an address and port. It is called only while the
+// host at that address is up.
 func (n *Network) Answer(addr string, answer AnswerFunc) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -95,7 +96,7 @@ func (n *Network) Crash(addr string) {
 	delete(n.hosts, netip.MustParseAddr(addr))
 }
 
-// CutOneWay drops everything that from sends to to. (A stream needs both ways.)
+// CutOneWay drops everything that the host from sends to the host to. Streams then fail in both directions.
 func (n *Network) CutOneWay(from, to string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -139,7 +140,8 @@ func (n *Network) Streams(addr string) int {
 	return n.opened[netip.MustParseAddr(addr)]
 }
 
-// route returns the host that receives what from sends to to, or nil if it is lost.
+// route returns the host that receives traffic for the address to, or nil if the traffic is lost. packet is false for a
+// stream, which also needs the way back.
 func (n *Network) route(from *Transport, to string, packet bool) (*Transport, error) {
 	dest, err := netip.ParseAddrPort(to)
 	if err != nil || dest.Port() != Port {
@@ -157,12 +159,13 @@ func (n *Network) route(from *Transport, to string, packet bool) (*Transport, er
 	return n.hosts[host], nil
 }
 
-// lost reports whether what from sends to to is lost on the way. n.mu must be held.
+// lost reports whether traffic from one host to another is lost on the way. n.mu must be held.
 func (n *Network) lost(from *Transport, to netip.Addr, packet bool) bool {
-	return n.hosts[from.addr] != from || n.cut[[2]netip.Addr{from.addr, to}] || packet && n.rand.Float64() < n.loss
+	senderGone := n.hosts[from.addr] != from // crashed, or replaced by a later Listen
+	return senderGone || n.cut[[2]netip.Addr{from.addr, to}] || packet && n.rand.Float64() < n.loss
 }
 
-// listener returns the function that answers at to, if a datagram of from arrives there.
+// listener returns the AnswerFunc for the address to, or nil if there is none or the datagram is lost on the way.
 func (n *Network) listener(from *Transport, to netip.AddrPort) AnswerFunc {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -172,7 +175,7 @@ func (n *Network) listener(from *Transport, to netip.AddrPort) AnswerFunc {
 	return n.ports[to]
 }
 
-// returns reports whether an answer of the host from arrives at t.
+// returns reports whether an answer sent by the host at from arrives at t.
 func (n *Network) returns(from netip.Addr, t *Transport) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -180,7 +183,7 @@ func (n *Network) returns(from netip.Addr, t *Transport) bool {
 	return sender != nil && !n.lost(sender, t.addr, true) && n.hosts[t.addr] == t
 }
 
-// Transport is one host's place on a Network.
+// Transport is one host's connection to a Network.
 type Transport struct {
 	net     *Network
 	addr    netip.Addr
