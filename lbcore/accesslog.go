@@ -42,8 +42,8 @@ const (
 	logFull       = 56 << 10               // a buffer with this many bytes takes no more lines
 	logFlushSize  = 32 << 10               // a buffer with this many bytes goes to the writer at once
 	logFlushDelay = 200 * time.Millisecond // every line goes to the writer within this time
-	logEndTime    = time.Second            // for writing the rest at the end
-	logPause      = time.Minute            // between log messages about an access log that cannot be written
+	logEndTime    = time.Second            // how long a stopping proxy waits for the last lines to be written
+	logPause      = time.Minute            // shortest time between two reports that the log cannot be written
 )
 
 // The two letters of HAProxy's termination state: who ended a request, and in which phase.
@@ -61,7 +61,7 @@ type AccessLogCounters struct {
 	Lost  uint64 // lost because the log is too slow, or cannot be written
 }
 
-// logSink writes the lines that loops pass to it. A loop never waits for it.
+// logSink is the writer of the access log. The loops pass it batches of lines, and never wait for it.
 type logSink struct {
 	on          atomic.Bool
 	lines, lost atomic.Uint64
@@ -70,12 +70,12 @@ type logSink struct {
 	ended       chan struct{}
 	kick        chan struct{}
 	onError     func(error)
-	sender      []byte                       // what follows the time in a syslog header
+	sender      []byte                       // the part of a syslog header after the time: "host tandem[pid]: "
 	copyTo      atomic.Pointer[func([]byte)] // see Proxy.CopyAccessLog
 
-	mu      sync.Mutex // protects what follows
+	mu      sync.Mutex // protects the fields below
 	next    *os.File   // the file to switch to; nil: none
-	swap    bool       // next is to be taken, even if it is nil
+	swap    bool       // the writer must switch to next, even if next is nil
 	hasFile bool
 }
 
@@ -98,7 +98,7 @@ func newLogSink(loops int, onError func(error)) *logSink {
 func (p *Proxy) SetAccessLog(f *os.File) {
 	s := p.sink
 	s.mu.Lock()
-	if s.swap && s.next != nil { // it was never used
+	if s.swap && s.next != nil { // the writer has not switched to the previous file yet, so it would not close it
 		s.next.Close()
 	}
 	s.next, s.swap, s.hasFile = f, true, f != nil
@@ -110,8 +110,9 @@ func (p *Proxy) SetAccessLog(f *os.File) {
 	}
 }
 
-// CopyAccessLog passes each line of the access log to send from now on, with or without a file. The line has no line
-// feed and no syslog header, and is valid only during the call. send should not block. nil ends this.
+// CopyAccessLog passes each line of the access log to send from now on, whether or not a log file is set. The line has
+// no line feed and no syslog header, and is valid only during the call. send should not block. A nil send ends the
+// copying.
 func (p *Proxy) CopyAccessLog(send func(line []byte)) {
 	s := p.sink
 	s.mu.Lock()
@@ -124,7 +125,7 @@ func (p *Proxy) CopyAccessLog(send func(line []byte)) {
 	s.on.Store(s.hasFile || send != nil)
 }
 
-// write passes whole lines on.
+// write passes text, which consists of whole lines, to the function of CopyAccessLog and to the file.
 func (s *logSink) write(file *os.File, text []byte) error {
 	if send := s.copyTo.Load(); send != nil {
 		for line := range bytes.Lines(text) {
@@ -142,7 +143,7 @@ func (s *logSink) write(file *os.File, text []byte) error {
 	return writeLog(file, text)
 }
 
-// run writes until full is closed.
+// run writes the batches from the channel s.full until that is closed.
 func (s *logSink) run() {
 	defer close(s.ended)
 	var file *os.File
@@ -171,7 +172,8 @@ func (s *logSink) run() {
 	}
 }
 
-// currentFile returns the file to write to: a new one if there is one.
+// currentFile returns the file to write to. If SetAccessLog was called meanwhile, it closes file and returns the new
+// one.
 func (s *logSink) currentFile(file *os.File) *os.File {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -206,7 +208,7 @@ func (s *logSink) recycle(b []byte) {
 	}
 }
 
-// end writes the waiting lines, within logEndTime.
+// end stops the writer, and waits at most logEndTime for it to write the queued lines.
 func (s *logSink) end() {
 	close(s.full)
 	select {

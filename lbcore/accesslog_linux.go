@@ -10,22 +10,24 @@ import (
 
 // logRecord collects what the access log needs to know about an exchange. The zero value knows nothing yet.
 type logRecord struct {
-	captured       bool          // text says what the client has asked for
+	captured       bool          // the request has been copied into the field text
 	counted        bool          // countOutcome has been called
-	eventStream    bool          // the response is one, so it may be silent for any time
+	eventStream    bool          // the response is an event stream, so it may be silent for any time
 	startAt        time.Duration // when the request's first byte came
 	firstAttemptAt time.Duration // when the first attempt began; 0: never
-	connectedAt    time.Duration // when there was a connection to the backend; 0: never
+	connectedAt    time.Duration // when the connection to the backend was ready; 0: never
 	responseAt     time.Duration // when the whole head of the response had come; 0: never
-	in, out        uint64        // bytes
-	status         int           // of the final response; 0: none
+	in, out        uint64        // bytes from and to the client
+	status         int           // status of the final response; 0: there was none
 	flags          [2]byte
 	reason         string
 	backend        *Backend
 	retries        int // attempts beyond the first
 	trace          traceState
 
-	text []byte // method, host, target, user agent and referer, one after the other; then the headers of a format
+	// text holds the method, host, target, user agent and referer, one after the other, and then the headers that a
+	// custom log line (AccessLog.Line) needs. ends has the end offsets of the first five parts.
+	text []byte
 	ends [5]uint32
 }
 
@@ -96,7 +98,7 @@ func (r *logRecord) field(i int) []byte {
 	return r.text[from:r.ends[i]]
 }
 
-// log records an exchange that has ended: its outcome, its span and its line.
+// log records an exchange that has ended: it counts the outcome, ends the tracing span and writes the access log line.
 func (x *exchange) log() {
 	x.countOutcome()
 	x.countEnding()
@@ -104,7 +106,8 @@ func (x *exchange) log() {
 	if r.trace.Sampled {
 		x.endSpan()
 	}
-	if x.view == nil || !r.captured && r.status == 0 || !w.sink.on.Load() {
+	nothingToLog := !r.captured && r.status == 0
+	if x.view == nil || nothingToLog || !w.sink.on.Load() {
 		return
 	}
 	cfg := &x.view.cfg.AccessLog
@@ -124,7 +127,7 @@ func (x *exchange) log() {
 	}
 	e.Source, e.Trace = x.source, r.trace.Trace
 	e.Client = netip.AddrPortFrom(netip.AddrFrom16(x.c.peer).Unmap(), x.c.port)
-	if x.pool != nil { // also if it has no backend
+	if x.pool != nil { // the pool is logged even if it had no backend for the request
 		e.Pool = x.targetPool.name
 	}
 	if r.backend != nil {
@@ -159,12 +162,13 @@ func (c *client) overTLS() bool {
 // overHTTP3 reports whether the client is an HTTP/3 request.
 func (c *client) overHTTP3() bool { return c.via.stream != nil && c.via.stream.h.c.via.h3 != nil }
 
-// successful reports whether there is nothing remarkable about the exchange.
+// successful reports whether the exchange ended normally with a status below 400, so that sampling may omit its line.
 func (r *logRecord) successful() bool {
 	return r.status < 400 && (r.flags[0] == 0 || r.flags[0] == byLocalReply)
 }
 
-// since returns how long a phase took, measured from the end of the one before.
+// since returns how long a phase took, given the end of the previous phase and its own end. If either time is 0, the
+// phase was not completed, and the result is accesslog.Never.
 func since(before, end time.Duration) time.Duration {
 	if before == 0 || end == 0 {
 		return accesslog.Never
@@ -174,14 +178,14 @@ func since(before, end time.Duration) time.Duration {
 
 // logState is a loop's own part of the access log.
 type logState struct {
-	buf       []byte // lines for the writer
+	buf       []byte // lines that have not been passed to the writer yet
 	lines     uint64
-	buffers   int // buffers
+	buffers   int // how many buffers this loop has allocated; at most logBuffers
 	sampled   int
-	timer     loop.Timer // until buf goes to the writer
-	header    []byte     // of lines of LogHAProxy, valid for the second headed
+	timer     loop.Timer // expires when buf must go to the writer
+	header    []byte     // the syslog header for LogHAProxy, cached for the Unix second headerSec
 	headerSec int64
-	scratch   []byte // for the values of formats
+	scratch   []byte // reused for the values that a custom log line or a formatted header needs
 }
 
 // skip reports whether to leave a line out of the sample.
@@ -222,7 +226,7 @@ func (w *worker) hasLogRoom() bool {
 	return true
 }
 
-// addLogLine takes the buffer back, with one more line in it.
+// addLogLine stores buf, which is the loop's log buffer with one more line appended, and flushes it now or later.
 func (w *worker) addLogLine(buf []byte) {
 	l := &w.access
 	l.buf = buf
@@ -234,7 +238,8 @@ func (w *worker) addLogLine(buf []byte) {
 	}
 }
 
-// takeLogBuffer gets a buffer, and reports whether there is one.
+// takeLogBuffer gives the loop a recycled or a new log buffer. It returns false if none is free and the loop may
+// allocate no more.
 func (w *worker) takeLogBuffer() bool {
 	l := &w.access
 	select {
@@ -255,7 +260,7 @@ func (w *worker) flushLog() bool {
 	if len(l.buf) == 0 {
 		return true
 	}
-	grown := cap(l.buf) != logBuffer // a buffer that has grown is not given back
+	grown := cap(l.buf) != logBuffer // the writer does not recycle a buffer that has grown
 	select {
 	case w.sink.full <- logBatch{l.buf, l.lines}:
 	default:
@@ -280,7 +285,7 @@ func (w *worker) endLog() {
 	}
 }
 
-// logFlusher handles the end of the timer.
+// logFlusher flushes a loop's log buffer when logState.timer expires.
 type logFlusher struct{ w *worker }
 
 // Expired implements loop.Expirer.

@@ -23,13 +23,13 @@ type Proof struct {
 	Name, Token, Text string
 }
 
-// Proofs are shown by all frontends that have them, before any rule or limit looks at a request. Any goroutine
-// may change them at any time. The zero value shows none.
+// Proofs is a set of responses to ACME challenges. A frontend that has it in FrontendConfig.Proofs serves them before
+// any rule or limit looks at a request. Any goroutine may change the set at any time. The zero value is an empty set.
 type Proofs struct {
 	now atomic.Pointer[proofs]
 }
 
-// proofs are immutable.
+// proofs is the content of a Proofs. It is immutable: Set replaces it as a whole.
 type proofs struct {
 	texts map[string][]byte      // by path
 	certs map[string]*tls.Config // by name
@@ -40,7 +40,7 @@ const (
 	alpnACME      = "acme-tls/1"
 )
 
-// acmeIdentifier is the extension that holds a proof (RFC 8737, 3).
+// acmeIdentifier is the X.509 extension that holds a proof (RFC 8737, 3).
 var acmeIdentifier = asn1.ObjectIdentifier{1, 3, 6, 1, 5, 5, 7, 1, 31}
 
 // Set replaces all proofs by list.
@@ -85,7 +85,8 @@ func (p *Proof) certificate() (*tls.Certificate, error) {
 	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, nil
 }
 
-// text returns the proof for this target. It returns nil if there is none: a backend may know it.
+// text returns the proof for a request target, or nil. Without a proof the request is served as usual, since the
+// challenge may be meant for a backend.
 func (p *Proofs) text(target []byte) []byte {
 	now := p.now.Load()
 	if now == nil || !bytes.HasPrefix(target, []byte(challengePath)) {
@@ -94,8 +95,8 @@ func (p *Proofs) text(target []byte) []byte {
 	return now.texts[string(target)]
 }
 
-// config implements tls.Config.GetConfigForClient. If a client offers only this protocol, it is an authority
-// that checks a proof.
+// config implements tls.Config.GetConfigForClient. A client that offers only the protocol acme-tls/1 is a certificate
+// authority, and gets the certificate of the proof for its server name.
 func (p *Proofs) config(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if len(hello.SupportedProtos) != 1 || hello.SupportedProtos[0] != alpnACME {
 		return nil, nil

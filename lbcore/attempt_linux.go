@@ -16,8 +16,8 @@ type attempt struct {
 	up                  *upstream // nil before the first attempt and after the last
 	since               time.Duration
 	requestSent         bool          // a byte of the request was given to the kernel
-	upstreamWriteClosed bool          // the backend takes no more of the request
-	silenceCheckAt      time.Duration // when to call checkSilence; 0: no more
+	upstreamWriteClosed bool          // the backend accepts no more bytes of the request
+	silenceCheckAt      time.Duration // when to call checkSilence; 0: no call is due
 	probing             bool          // the kernel sends keep-alive probes: see awaitLostBackend
 }
 
@@ -35,13 +35,14 @@ func (x *exchange) dispatch() {
 	n := &x.pool.slots[x.w.slot]
 	n.requests.Add(1)
 	n.retryWindow.request(x.w.Now())
-	if u := x.privateConn(nil); u != nil { // the client has signed in on this connection
+	// A client that has authenticated on a backend connection (NTLM, Negotiate) must return to that backend.
+	if u := x.privateConn(nil); u != nil {
 		if ok, held := u.b.reserve(); ok {
 			x.startAttempt(pickResult{b: u.b, reserved: held})
 			return
 		}
 	}
-	if x.pool.pool.waiting.Load() > 0 { // requests that wait already come first
+	if x.pool.pool.waiting.Load() > 0 { // requests that are already queued come first
 		x.enqueue()
 		return
 	}
@@ -52,13 +53,13 @@ func (x *exchange) dispatch() {
 	}
 }
 
-// waitedForRestart reports whether the request has paused for a backend, or for a sign-in service.
+// waitedForRestart reports whether the request has paused because a backend or a sign-in service was restarting.
 func (x *exchange) waitedForRestart() bool {
 	return x.pausedFor > 0 || x.pause != nil || x.signInPaused
 }
 
-// outlivesClient reports whether the request must reach a backend even if its client leaves, as a webhook must. The
-// client of an idempotent request without a body sends it again if it matters.
+// outlivesClient reports whether the request must reach a backend even if its client leaves, as a webhook must. An
+// idempotent request without a body need not, since its client can safely send it again.
 func (x *exchange) outlivesClient() bool {
 	return !x.raw && (x.effect == anyEffect || x.hasBody) && !x.waitedForRestart()
 }
@@ -70,10 +71,11 @@ func (x *exchange) abandoned() bool {
 	return isAbandoned(x.repeatable(), x.closedAfter())
 }
 
-// closedAfter returns how long after its request the client has closed its side.
+// closedAfter returns the time between the request and the moment when the client closed its sending side.
 func (x *exchange) closedAfter() time.Duration {
 	closedAfter := x.waited()
-	// Only the kernel knows when an unread body has ended. With TLS it does not, since the close itself sends data.
+	// If the body has not been read yet, only the kernel knows when its last byte arrived. With TLS even the kernel
+	// cannot tell, since closing sends data too (close_notify).
 	if !x.toBackend.done && !x.c.overTLS() {
 		sinceClose := x.w.Now() - x.headDoneAt - closedAfter
 		closedAfter = min(closedAfter, loop.PeerOf(int(x.c.fd)).SinceData-sinceClose)
@@ -81,7 +83,8 @@ func (x *exchange) closedAfter() time.Duration {
 	return closedAfter
 }
 
-// redispatch is dispatchTo for a request that has waited, so that its client may have left.
+// redispatch is dispatchTo for a request that has waited. If the client has given up meanwhile, the request is not
+// sent.
 func (x *exchange) redispatch(got pickResult) {
 	if !x.abandoned() {
 		x.dispatchTo(got)
@@ -139,7 +142,7 @@ func (x *exchange) startAttempt(on pickResult) {
 		u.reserved = on.reserved
 		n.reused.Add(1)
 	} else if u = x.w.connect(on, x); u == nil {
-		return // it has failed, and that was handled
+		return // connect has already handled the failure
 	}
 	x.attach(u)
 	if !u.connecting {
@@ -169,8 +172,9 @@ func (x *exchange) attach(u *upstream) {
 // repeatable reports whether the request may be sent again although a backend may have received it.
 func (x *exchange) repeatable() bool { return x.effect == onlyReads && !x.hasBody }
 
-// closedBeforeRequest reports whether a backend that has ended a kept connection in order did so before the request
-// arrived. The end of its stream acknowledges all that it had received by then. A reset proves nothing of the kind.
+// closedBeforeRequest is called when a backend has closed a kept connection with a FIN. It reports whether the backend
+// did so before the request arrived. The FIN acknowledges all bytes that the backend had received, so the request came
+// too late if all of it is unacknowledged. A reset would prove nothing of the kind.
 func (x *exchange) closedBeforeRequest() bool {
 	u := x.up
 	if !u.reused || u.stream != nil || u.b.socket != "" || !x.replayable {
@@ -179,36 +183,37 @@ func (x *exchange) closedBeforeRequest() bool {
 	return loop.Unacknowledged(int(u.fd)) >= x.toBackend.written
 }
 
-// userTimeout returns how long sent bytes may stay unacknowledged (TCP_USER_TIMEOUT). It outlasts the pool's timeouts,
-// since the kernel would give the connection up without telling the backend.
+// userTimeout returns how long sent bytes may stay unacknowledged (TCP_USER_TIMEOUT). It is longer than the pool's
+// timeouts so that those expire first: the kernel would drop the connection without telling the backend.
 func (x *exchange) userTimeout() time.Duration {
 	t := &x.pool.cfg.Timeouts
 	return max(t.Connect, t.Server) + time.Second
 }
 
-// idleConn returns an idle connection to b, or nil. A retry gets a new connection, since all idle ones may have failed
-// together. So does a request that could not be repeated if the idle connection is closing, or may be about to.
+// idleConn returns an idle connection to b, or nil if the request needs a new one. A retry gets a new connection, since
+// all idle ones may have failed together. A request that is not repeatable never gets a connection that the backend has
+// closed, or may be about to close.
 func (x *exchange) idleConn(b *Backend) *upstream {
 	if x.isRetry() || x.raw {
 		return nil
 	}
 	if x.pool.cfg.http2() {
 		if x.connAuth {
-			return nil // other clients must not use that connection
+			return nil // the client authenticates the connection itself, so it cannot share one with other clients
 		}
 		return x.w.openStream(b, x.pool.tls != nil)
 	}
 	for {
 		u := x.privateConn(b)
-		if u == nil && x.pool.cfg.SendProxy == 0 { // a PROXY header names one client
+		if u == nil && x.pool.cfg.SendProxy == 0 { // a connection with a PROXY header belongs to one client
 			u = x.w.popIdle(b)
 		}
-		if u != nil && (u.tls != nil) != (x.pool.tls != nil) { // made before a reload
+		if u != nil && (u.tls != nil) != (x.pool.tls != nil) { // a reload has turned TLS on or off since the connection was made
 			u.close()
 			continue
 		}
 		if u != nil && !x.repeatable() && u.mayCloseSoon() {
-			return nil // the others have been idle for even longer
+			return nil // the other idle connections have been idle for even longer
 		}
 		if u == nil || x.repeatable() || u.quiet() {
 			return u
@@ -273,7 +278,7 @@ func (x *exchange) failed(kind failureKind, err error) {
 // recordFailure records a failure of the backend, unless it has only declined the request.
 func (x *exchange) recordFailure(b *Backend, kind failureKind, err error) {
 	if kind == connClosed && errors.Is(err, unix.ECONNREFUSED) {
-		return // it has refused a stream, or left with GOAWAY: see readStream
+		return // an HTTP/2 backend has refused the stream, or sent GOAWAY: see readStream
 	}
 	b.recordFailure(&b.slots[x.w.slot].count, &x.pool.cfg.Outlier, kind, err, x.w.Now()-x.since)
 }
@@ -294,14 +299,15 @@ func (x *exchange) dropUpstream() {
 // maxPaused is how many requests of one loop may pause between two attempts.
 const maxPaused = 4096
 
-// retryPause is one pause of a request.
+// retryPause is the wait of a request between two attempts.
 type retryPause struct {
 	x      *exchange
 	length time.Duration
 	timer  loop.Timer
 }
 
-// beginPause reports false if the length is 0, or the loop has no room.
+// beginPause makes the request wait before its next attempt. It does nothing and returns false if length is 0, or if
+// maxPaused requests of this loop are pausing already.
 func (x *exchange) beginPause(length time.Duration) bool {
 	if length == 0 || x.w.paused >= maxPaused {
 		return false

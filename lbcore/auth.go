@@ -15,17 +15,19 @@ import (
 type Auth struct {
 	Name  string
 	Realm string            // the name that clients see; "" is Name
-	Users map[string]string // names, and hashes that package password knows
+	Users map[string]string // password hashes by user name, in a format that package password knows
 }
 
-// MaxUsers bounds an Auth.
+// MaxUsers is the largest number of users in one Auth.
 const MaxUsers = 10_000
 
 // userList is an Auth in the form that requests need. It is immutable.
 type userList struct {
-	users     *password.Users
-	names     map[string]string // each as a header can have it, so that a request need not copy its user
-	challenge string            // of a response 401
+	users *password.Users
+	// names maps each user name to a form that is safe in a header. A request keeps that string, so it need not
+	// allocate a copy of the name.
+	names     map[string]string
+	challenge string // the value of WWW-Authenticate in a 401 response
 }
 
 func newUserList(a *Auth) (*userList, error) {

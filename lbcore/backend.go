@@ -17,7 +17,7 @@ import (
 type Backend struct {
 	id     string
 	addr   netip.AddrPort
-	socket string // instead of addr
+	socket string // the path of a Unix socket, used instead of addr
 	host   string // BackendConfig.Host
 	pool   *Pool
 
@@ -31,21 +31,21 @@ type Backend struct {
 	stickOnly         atomic.Bool                  // BackendConfig.StickyOnly
 	unchecked         atomic.Bool                  // BackendConfig.Unchecked
 	checkPort         atomic.Uint32                // BackendConfig.CheckPort
-	ownMaxConn        atomic.Int64                 // its own maxconn; 0: the pool's
+	ownMaxConn        atomic.Int64                 // BackendConfig.MaxConn; 0: the pool's limit applies
 	closed            atomic.Uint64                // BackendConfig.Closed
-	sticky            atomic.Pointer[stickyTokens] // of the last view; nil: none
+	sticky            atomic.Pointer[stickyTokens] // its cookie values for the latest poolView; nil: it has none
 	cookie            string                       // BackendConfig.Cookie; the pool's mu guards it
-	ejection          atomic.Pointer[ejection]     // nil: it is not ejected
+	ejection          atomic.Pointer[ejection]     // nil unless it is ejected as an outlier
 	hedgeExtra        atomic.Int64                 // see hedgeDelay
 	workersWanted     atomic.Int64                 // see engine.freeWorker
 	silenceCountedAt  atomic.Int64                 // see observeSilence
-	ejections         atomic.Uint64                // so far
-	checks            atomic.Uint64                // made so far
-	failedChecks      atomic.Uint64                // of these, bad ones
-	falls             atomic.Pointer[falls]        // nil: its health has never changed
+	ejections         atomic.Uint64                // how often it has been ejected
+	checks            atomic.Uint64                // how many health checks it has had
+	failedChecks      atomic.Uint64                // how many of those checks have failed
+	falls             atomic.Pointer[falls]        // how often it went down; nil: its health has never changed
 	consecutive5xx    atomic.Int32                 // 5xx responses in a row, on all loops
 	consecutiveErrors atomic.Int32                 // errors in a row, on all loops
-	retired           atomic.Bool                  // no longer in the set: keep no connection to it
+	retired           atomic.Bool                  // it has left the pool, so no connection to it is kept
 	status            atomic.Pointer[healthStatus]
 
 	// slots has one entry for each loop, written by that loop alone. The last entry is for Pool.Acquire,
@@ -54,20 +54,21 @@ type Backend struct {
 
 	departures departures
 
-	lastError atomic.Pointer[requestError] // the last, nil if there was none
+	lastError atomic.Pointer[requestError] // the latest failure of a request; nil if there was none
 
-	// What the checker has been told, and has not handled yet. More of each would say the same.
-	failure                       atomic.Pointer[error] // a refused connection
+	// Reports that have been posted to the checker and are not handled yet. While one is pending, further reports of
+	// the same kind are dropped, since they would add nothing.
+	failure                       atomic.Pointer[error] // the error of a request's failed attempt to connect
 	recheckDue, ejectDue, lateDue atomic.Bool
 
 	checking checkState
 
 	downBecause atomic.Pointer[string] // see BackendConfig.downBecause; nil: its checks decide
 	upElsewhere atomic.Bool            // it is in PeerView.Up of a pool with CloseOnDown
-	lost        atomic.Bool            // its connections were closed; it changes only under Pool.mu
+	lost        atomic.Bool            // closeLost has closed its connections; changed only under Pool.mu
 
-	// reservations are the requests that count against its maxconn. All loops write it, so it lies far from what each
-	// request reads.
+	// reservations counts the requests that hold a place within the backend's MaxConn. All loops write it, so it lies
+	// in another cache line than the fields that each request reads.
 	reservations atomic.Int64
 	_            [56]byte
 }
@@ -86,16 +87,16 @@ type healthStatus struct {
 	suspect bool
 	outage  outage
 	since   time.Time // when up last changed
-	refused bool      // the last check got a bad answer, which every balancer would get
-	full    bool      // the last check found too many connections
+	refused bool      // the last check got a bad answer, so checks by other balancers would fail too
+	full    bool      // the server refused the last check because it has too many connections
 	reason  string
 	failure check.Failure
 	checked time.Time
 	took    time.Duration
 
 	silence bool   // the last check got no answer
-	alive   bool   // its host accepted that check's connection, or answered a request since the result before
-	answers uint64 // Backend.answers at that time
+	alive   bool   // the last check could connect, or the backend has answered a request since the check before
+	answers uint64 // the value of Backend.answers at the last check
 }
 
 func notChecked(now time.Time) *healthStatus {
@@ -104,20 +105,20 @@ func notChecked(now time.Time) *healthStatus {
 
 // backendSlot is a loop's own part of a backend.
 type backendSlot struct {
-	credit       int           // RoundRobin's
-	turn         uint64        // when its turn comes, in a large pool
+	credit       int           // its current credit in smooth weighted round robin
+	turn         uint64        // the virtual time of its next turn, for round robin in a large pool
 	conns        upstreams     // kept and busy connections
-	lastRead     time.Duration // when its last bytes came
+	lastRead     time.Duration // when this loop last received bytes from the backend
 	responseTime time.Duration // a moving average
 	count        backendCounts
-	_            [64]byte // keeps the next slot, of another core, out of the cache line
+	_            [64]byte // padding: another core writes the next slot, which must not share a cache line
 }
 
 // backendCounts are written by one loop and read by Snapshot.
 type backendCounts struct {
 	requests, connects, reused, bytesIn, bytesOut atomic.Uint64
 	responses                                     [6]atomic.Uint64
-	accepted                                      atomic.Uint64 // of connects
+	accepted                                      atomic.Uint64 // the connects that succeeded
 	current, conns                                atomic.Int64
 	latency                                       lazyHistogram
 	outcomes                                      outcomeCounts
@@ -222,7 +223,7 @@ func (b *Backend) answers() (n uint64) {
 	return n
 }
 
-// received counts the bytes that it has sent to clients.
+// received counts the bytes that all loops have received from the backend.
 func (b *Backend) received() (n uint64) {
 	for i := range b.slots {
 		n += b.slots[i].count.bytesIn.Load()
@@ -230,7 +231,7 @@ func (b *Backend) received() (n uint64) {
 	return n
 }
 
-// maxBusy is how long a backend that is down may still be working off the requests that it has got from here.
+// maxBusy is how long after going down a backend may still be working on requests that this proxy has sent to it.
 const maxBusy = 30 * time.Second
 
 // busy returns BackendSnapshot.Busy.
@@ -243,14 +244,15 @@ func (b *Backend) busy(st *healthStatus) bool {
 	case st.silence:
 		return st.alive || b.answers() != st.answers
 	}
-	return st.reason == "" // it is on its way up
+	return st.reason == "" // its last check has passed, but it needs more passes to be up
 }
 
-// hedgeDelay returns when an attempt to connect to it is late.
+// hedgeDelay returns how long an attempt to connect to b may take before a second one begins, to another backend.
 func (b *Backend) hedgeDelay() time.Duration { return hedgeAfter + time.Duration(b.hedgeExtra.Load()) }
 
 func (b *Backend) setHedgeDelay(d time.Duration) {
-	if b.hedgeDelay() != d { // so in a LAN the loops never write the word that they share
+	// All loops share hedgeExtra, so it is written only if it changes. In a LAN it never does.
+	if b.hedgeDelay() != d {
 		b.hedgeExtra.Store(int64(d - hedgeAfter))
 	}
 }
@@ -266,7 +268,7 @@ func (b *Backend) reportFailure(err error) {
 	}
 }
 
-// reportLate tells the checker that the backend's host is late to answer a request's packets. It never blocks.
+// reportLate tells the checker that the backend's host is late in acknowledging a SYN or a request. It never blocks.
 func (b *Backend) reportLate() {
 	if st := b.status.Load(); !st.up || st.suspect || b.lateDue.Swap(true) {
 		return
@@ -286,8 +288,9 @@ func (b *Backend) recordFailure(n *backendCounts, outlier *OutlierConfig, kind f
 	// If this host has run out of ports or descriptors, that says nothing about the backend.
 	ours := errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 	switch {
-	case ours, kind == unacked: // the latter is only a suspicion
-	case isRefusal(err) && (b.failure.Load() != nil || b.status.Load().suspect): // the requests that meet one refusal are one error
+	case ours, kind == unacked: // a late acknowledgement is only a suspicion, and not an error of the backend
+	case isRefusal(err) && (b.failure.Load() != nil || b.status.Load().suspect):
+		// The trouble is known already. For outlier detection, the requests that meet one outage count as one error.
 		b.reportFailure(err)
 	case kind.isSilence(err):
 		now := b.pool.proxy.engine.now()
@@ -377,9 +380,9 @@ const (
 	minRampStep = 20 * time.Millisecond
 )
 
-// rampWeight returns the weight of a backend that has been up for the time up, during a slow start that takes
-// the time over. The weight grows evenly from 1. up is negative for a backend that came up after the caller had
-// read the clock.
+// rampWeight returns a backend's weight during a slow start, in which the weight grows evenly from 1. up is how long
+// the backend has been up, and over is the length of the slow start. up is negative for a backend that came up after
+// the caller had read the clock.
 func rampWeight(weight int, up, over time.Duration) int {
 	up = max(up, 0)
 	if up >= over {
@@ -406,7 +409,7 @@ func (b *Backend) updateWeight(now time.Time) (again time.Duration) {
 func (b *Backend) rampUp(now time.Time) (again time.Duration) {
 	again = b.updateWeight(now)
 	if v := b.pool.view.Load(); again > 0 && (len(v.avail) > maxScanned || v.cfg.Policy == "hash") {
-		b.pool.refresh() // the order of turns and the table of keys are made from the weights
+		b.pool.refresh() // the round-robin order and the hash table are built from the weights
 	}
 	return again
 }
@@ -440,7 +443,7 @@ func (b *Backend) setMaintenance(on bool) {
 	b.maint.Store(false)
 	c.post(func() {
 		b.checking.health = health{}
-		b.status.Store(notChecked(time.Now())) // the checker may have replaced it meanwhile
+		b.status.Store(notChecked(time.Now())) // again, since the checker may have stored another status meanwhile
 		b.pool.refresh()
 		c.recheck(b)
 	})

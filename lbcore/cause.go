@@ -1,6 +1,6 @@
 package lbcore
 
-// explained is an error in plainer words.
+// explained wraps an error, and replaces its message by one that tells the operator more.
 type explained struct {
 	err  error // may be nil
 	text string

@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// This file tells the operator why the proxy has failed or refused a request. No text has the value of a header, or a
-// target, since these may be secret.
+// This file tells the operator why the proxy has failed or refused a request. No message contains the value of a header
+// or the request target, since these may be secret.
 
 // explain adds what the exchange knows to the error of its attempt.
 func (x *exchange) explain(kind failureKind, err error) error {
@@ -16,7 +16,7 @@ func (x *exchange) explain(kind failureKind, err error) error {
 	return err
 }
 
-// causeOf returns "" if err says it all.
+// causeOf returns the likely cause of a failed attempt in words, or "" if it has nothing to add to err.
 func (x *exchange) causeOf(kind failureKind, err error) string {
 	u := x.up
 	_, isErrno := err.(syscall.Errno)
@@ -71,14 +71,15 @@ func (x *exchange) logFailure(b *Backend, kind failureKind, err error, status in
 	x.w.log.Warn(msg, withUnlogged(append(attrs, "cause", "the backend "+cause), unlogged)...)
 }
 
-// filterFlaws has what a request has, by the reasons for which rules and filters respond with 400.
+// filterFlaws describes what is wrong with a request, for each reason for which a rule or filter responds with 400.
+// Each text completes the phrase "it has ...".
 var filterFlaws = map[string]string{
 	"ambiguous_path": `a path with "..", or one that servers read in ways for which different rules or filters apply`,
 	"ambiguous_key":  "too many different values for a limit by key",
 	"no_host":        "no host, which a redirect needs",
 }
 
-// logRefusal logs why a request is refused as malformed. flaw says what it has.
+// logRefusal logs why a request is refused as malformed. flaw returns the words that complete "it has ...".
 func (x *exchange) logRefusal(status int, reason string, flaw func() string) {
 	if unlogged, ok := x.c.f.refusalLog.admit(reason, x.w.Now()); ok {
 		attrs := []any{"frontend", x.c.f.name, "client", x.c.source(), "status", status, "reason", reason}

@@ -17,14 +17,15 @@ import (
 type CheckConfig struct {
 	// Question says what a backend is asked, and which response is good.
 	check.Question
-	// TLS is used by the check; nil: as by the pool. Plain turns TLS off, whatever the pool does.
+	// TLS configures TLS for the check; nil means that the check uses the pool's setting. Plain turns TLS off for the
+	// check, even if the pool uses TLS.
 	TLS   *BackendTLS
 	Plain bool
 	// Interval from the start of one check to the start of the next (default 1 s,
 	// 10 ms to 1 h).
 	Interval time.Duration
-	// FastInterval replaces Interval while a backend is on its way up or down, and DownInterval while it is down.
-	// 0: they do not.
+	// FastInterval replaces Interval while a backend is on its way up or down, and DownInterval replaces it while the
+	// backend is down. 0 means that Interval applies.
 	FastInterval, DownInterval time.Duration
 	// Jitter is the percentage of Interval by which each pause is longer or shorter at random, 0 to 100. Unless
 	// it is 0, the second check comes at any time within Interval.
@@ -35,8 +36,10 @@ type CheckConfig struct {
 	// needs one.
 	Rise int
 	// Fall is how many bad checks in a row take a backend down (default 3). A backend that has refused a request's
-	// connection is down if it passes no check for Fall intervals, or for 10 s. The last one of a pool has twice
-	// as many intervals, up to 6 s. With CloseOnDown, or a backup for TCP sessions, it is down no sooner than by regular checks.
+	// connection may be restarting, so it is checked more often. It goes down if it passes no check for Fall intervals,
+	// or for 10 s if that is shorter. For the last working backend of a pool that time is doubled, but not beyond 6 s.
+	// With CloseOnDown, or if a backup would take over TCP sessions, the backend goes down no sooner than regular
+	// checks would take it down.
 	Fall int
 	// Checker, if not nil, is a check of the caller's own that replaces Question.
 	Checker Checker
@@ -90,20 +93,20 @@ type Checker interface {
 	Check(ctx context.Context, addr netip.AddrPort) error
 }
 
-// ErrNotChecked is for a [Checker] that could not make its check. The backend keeps its state. Only for a backend that
-// has no result yet does it count as a failure.
+// ErrNotChecked is the error that a [Checker] returns if it could not make its check. The backend then keeps its state.
+// The error counts as a failure only if the backend has no result yet.
 var ErrNotChecked = errors.New("not checked")
 
-// defaultCheckTimeout outlasts two lost SYNs, which TCP sends again after 1 s and 3 s at the latest. Three such checks take
-// as long as HAProxy does to give up a silent server.
+// defaultCheckTimeout outlasts two lost SYNs, which TCP sends again after 1 s and 3 s at the latest. Three checks that
+// time out take as long as HAProxy needs to mark a silent server down.
 const defaultCheckTimeout = 3500 * time.Millisecond
 
 // recheckGap is the shortest pause between checks, so that many failed connections do not cause a storm of them.
 const recheckGap = 10 * time.Millisecond
 
-// Recheck checks all backends now, instead of checks that are under way, and forgets counted failures. It is
-// for a node that was cut off, since those failures say nothing about the backends. A backend that had gone
-// down is up after one good check.
+// Recheck aborts the checks that are under way, forgets the counted failures, and checks all backends now. Call it
+// after this host was cut off from the network, since failures from that time say nothing about the backends. A backend
+// that had gone down is up after one good check.
 func (p *Proxy) Recheck() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -112,7 +115,7 @@ func (p *Proxy) Recheck() {
 	}
 }
 
-// CheckNow brings the next check of each backend forward, unless one is under way. It forgets nothing.
+// CheckNow checks each backend now, unless a check of it is under way. Unlike Recheck, it keeps the counted failures.
 func (p *Proxy) CheckNow() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -161,7 +164,8 @@ func (v *poolView) checkKind() string {
 	return string(check.TCP)
 }
 
-// isAskedByCheck reports whether a check that passes has got an answer from the app, at the port of its requests.
+// isAskedByCheck reports whether a passed check proves that the app itself responds. That requires a check that does
+// more than connect, and that uses the same port as requests do.
 func (b *Backend) isAskedByCheck() bool {
 	v := b.pool.view.Load()
 	port := cmp.Or(uint16(b.checkPort.Load()), v.cfg.Check.Port, b.addr.Port())
@@ -186,7 +190,9 @@ func (v *poolView) checkOnce(ctx context.Context, b *Backend) error {
 
 // recordResult handles the result of a check, or of a request's connection attempt. For the latter, took is 0.
 func (b *Backend) recordResult(h *health, err error, took time.Duration) {
-	// A full server keeps its connections and its role, but does not get back a role that it has refused.
+	// With CloseOnDown, a server that has too many connections passes the check, so that it keeps its connections and
+	// its role, such as a database's leader. The exception is a server that is down because of a bad answer: being full
+	// must not bring it back up.
 	full := errors.Is(err, check.ErrFull)
 	if full && b.pool.view.Load().cfg.CloseOnDown && (h.up || !b.status.Load().refused) {
 		err = nil
@@ -213,7 +219,7 @@ func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	if changed {
 		st.since = st.checked
 	}
-	// Only a check of our own knows whether it has got a connection.
+	// Only a built-in check tells whether it could connect; a Checker does not.
 	connected := st.failure.Stage != check.StageConnect && b.pool.view.Load().cfg.Check.Checker == nil
 	st.suspect, st.outage = h.suspect, h.outage
 	st.wasUp = h.wasUp
@@ -223,7 +229,8 @@ func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	b.publishStatus(&st, changed)
 }
 
-// publishStatus replaces the status, and tells those to whom the difference matters.
+// publishStatus replaces the backend's status. Depending on what differs, it notifies the pool, the loops or the
+// readers of Proxy.Changes. changed says that the backend has gone up or down.
 func (b *Backend) publishStatus(st *healthStatus, changed bool) {
 	old := b.status.Swap(st)
 	switch {
@@ -249,9 +256,10 @@ func (b *Backend) recordSuspicion(h *health) {
 	}
 }
 
-// learnDistance is called before a check that has passed is recorded. A distant backend loses each hedged connection, so
-// requests alone would never learn how long its handshake takes. The check has included one, which gives an upper
-// bound until a request connects.
+// learnDistance estimates the backend's hedge delay from a passed check, before that check is recorded. Requests alone
+// could not learn the delay of a distant backend: the hedged connection to another backend would always win, so no
+// handshake would complete. The check includes a handshake, so its duration serves as an upper bound until a request
+// connects.
 func (b *Backend) learnDistance(h *health, took time.Duration) {
 	h.passTook = took
 	switch {
@@ -269,11 +277,11 @@ func isDialError(err error) bool {
 
 // checkSchedule says how long to wait until the next check of one backend. It is pure, except for the random numbers
 // that it is given. Backends that were added together should not always be checked together, and two balancers should
-// not check them at the same moment. So with jitter, or among many, each backend gets a random place
-// within the interval from its second check on. With jitter, that place keeps moving.
+// not check them at the same moment. So with jitter, or if there are many backends, the second check comes at a random
+// time within the interval. With jitter, each later pause varies too.
 type checkSchedule struct{ started bool }
 
-// next returns the pause after a check that has taken this long.
+// next returns the pause before the next check. took is the duration of the check that has just ended.
 func (p *checkSchedule) next(random *rand.Rand, interval time.Duration, jitter int, many bool, took time.Duration) time.Duration {
 	pause, off := interval, interval*time.Duration(jitter)/100
 	switch {
@@ -289,7 +297,7 @@ func (p *checkSchedule) next(random *rand.Rand, interval time.Duration, jitter i
 // errRequestFailed marks a request's refused connection.
 var errRequestFailed = errors.New("a request's connection failed")
 
-// checkTimeout is the error of a check that has taken that long.
+// checkTimeout is the error of a check that has timed out. Its value is the timeout.
 type checkTimeout time.Duration
 
 func (t checkTimeout) Error() string { return fmt.Sprintf("timeout of %v", time.Duration(t)) }

@@ -12,50 +12,53 @@ import (
 )
 
 const (
-	// maxNewChecks is how many checks may be under way that are not slow yet. Those that run in goroutines compete with
-	// the loops for Go's processors: without this bound, with 5,000 checks a second, a request took 0.7 s. Even if no
-	// backend answers, 720 are asked each second.
+	// maxNewChecks bounds the checks under way that are younger than slowCheck. Checks that run in goroutines compete
+	// with the loops for Go's processors: without this bound, with 5,000 checks a second, a request took 0.7 s. Even if
+	// no backend answers, the bound allows 720 checks a second.
 	maxNewChecks = 36
-	// slowCheck is the time after which a check probably waits for its backend, and not for this machine. It
-	// goes on, but another one may begin.
+	// slowCheck is the age at which a check is probably waiting for its backend, and not for a processor. The check
+	// goes on, but no longer counts towards maxNewChecks.
 	slowCheck = 50 * time.Millisecond
-	// checkGrain is what the times of checks are rounded to if there are many. To wake up costs more than a check.
+	// checkGrain is the unit to which the times of checks are rounded if there are many backends. The checks then run
+	// in batches, which matters because waking the checker costs more than a check.
 	checkGrain = 10 * time.Millisecond
 )
 
-// checker is one goroutine that owns the health of all backends. It makes direct checks itself, on sockets that do not
-// block. Any other check has a goroutine for as long as it takes. The checker is not one of the loops, so that checks go
-// on while a loop is stuck, and no request waits for a lock or a line of the log.
+// checker is one goroutine that owns the health of all backends. It makes simple TCP and HTTP checks itself, on
+// non-blocking sockets; these are called direct checks (see checkSockets). Any other check runs in a goroutine of its
+// own. The checker is not one of the loops, so that checks go on while a loop is stuck, and no request waits for a lock
+// or a line of the log.
 type checker struct {
-	ctx   context.Context // ends with Run
+	ctx   context.Context // is cancelled when Proxy.Run ends
 	end   func()
 	group sync.WaitGroup
 	wake  chan struct{} // there is something in posted
 
-	mu     sync.Mutex // guards posted; taken after all others
+	mu     sync.Mutex // guards posted; no other lock may be taken while it is held
 	posted []func()
 
-	// The rest belongs to the goroutine.
-	origin   time.Time     // of the clock
+	// Only the checker's goroutine uses the fields below.
+	origin   time.Time     // the zero point of checker.now
 	sockets  *checkSockets // nil: there are no direct checks
 	backends int
 	timers   checkTimers
-	waiting  []*Backend // for their turn, in order; those that wait no more are skipped
+	waiting  []*Backend // backends whose check is due, in order; entries no longer in checkWaiting are skipped
 	young    int        // checks that count towards maxNewChecks
 	random   *rand.Rand
 	shared   map[checkKey]*sharedCheck
 }
 
-// checkPhase says what the checker does with a backend.
+// checkPhase says how far the check of a backend has got. Each backend has at most one timer, whose meaning depends on
+// the phase.
 type checkPhase uint8
 
 const (
-	checkIdle      checkPhase = iota // the timer ends the pause; an unchecked backend may have none
-	checkWaiting                     // for its turn
-	checkYoung                       // a check is under way; the timer makes it slow
-	checkSlow                        // likewise; the timer makes it late
-	checkLate                        // likewise; the timer ends a direct check
-	checkFollowing                   // it waits for the result of another backend's check
+	checkIdle      checkPhase = iota // between checks, until the timer expires; a backend without checks may have no timer
+	checkWaiting                     // the check is due, and waits in checker.waiting
+	checkYoung                       // the check is under way and counts towards maxNewChecks; the timer leads to checkSlow
+	checkSlow                        // the check is still under way, but no longer counts; the timer leads to checkLate
+	checkLate                        // the check is overdue and the backend suspect; the timer times out a direct check
+	checkFollowing                   // the backend waits for the result of another backend's check
 	checkRetired
 )
 
@@ -64,20 +67,20 @@ type checkState struct {
 	phase     checkPhase
 	ramping   bool // a step of the slow start is pending
 	void      bool // the result of the check under way does not count
-	timer     int  // its place in checker.timers, from 1; 0: none
+	timer     int  // the index of its timer in checker.timers, plus 1; 0: it has no timer
 	health    health
 	schedule  checkSchedule
 	ejections ejectionHistory
-	countAt   time.Duration // while it restarts: when the next regular check would be
+	countAt   time.Duration // while the backend restarts: when the next failed check is counted; see checker.count
 
-	cfg          *CheckConfig // of the check under way
+	cfg          *CheckConfig // the configuration of the check under way
 	dueAt, began time.Duration
-	stoodStill   time.Duration // for how long this process did not run during it
-	cancel       func()        // ends the check's goroutine; nil: it has none
+	stoodStill   time.Duration // how long this process was stalled during the check; it extends the deadlines
+	cancel       func()        // ends the check's goroutine; nil if the check has no goroutine
 	direct       directCheck
 
-	shared    *sharedCheck // nil: its checks are its own
-	leader    *Backend     // whose result it waits for
+	shared    *sharedCheck // nil if the backend does not share its checks
+	leader    *Backend     // in checkFollowing: the backend whose result this one waits for
 	followers []*Backend
 }
 
@@ -103,7 +106,7 @@ func (c *checker) stop() {
 	c.group.Wait()
 }
 
-// post makes the checker call f, soon or when it begins. Any goroutine may call it.
+// post makes the checker's goroutine call f soon, or as soon as the checker has started. Any goroutine may call post.
 func (c *checker) post(f func()) {
 	c.mu.Lock()
 	if c.ctx.Err() == nil {
@@ -172,7 +175,8 @@ func (c *checker) remove(b *Backend) {
 	b.checking.phase = checkRetired
 }
 
-// expired handles the timer of b. The backend is not blamed for the delay of the timer, in which this process stood still.
+// expired handles the timer of b. delay is how late the timer has fired. This process was stalled for that time, so the
+// check's deadlines are extended by it.
 func (c *checker) expired(b *Backend, delay time.Duration) {
 	switch s := &b.checking; s.phase {
 	case checkIdle:
@@ -210,7 +214,7 @@ func (c *checker) pause(b *Backend, d time.Duration) {
 	c.timers.set(b, c.now()+d)
 }
 
-// plan sets the time of the next regular check, after one that has taken this long.
+// plan sets the time of the next regular check of b. took is the duration of the check that has just ended.
 func (c *checker) plan(b *Backend, cfg *CheckConfig, interval, took time.Duration) {
 	s, now := &b.checking, c.now()
 	at := now + s.schedule.next(c.random, interval, cfg.Jitter, c.many(), took)
@@ -223,7 +227,8 @@ func (c *checker) plan(b *Backend, cfg *CheckConfig, interval, took time.Duratio
 	c.timers.set(b, at)
 }
 
-// due lets b wait for its turn. No check of it may be under way.
+// due queues b for a check. If b's configuration fixes the result, due records that result at once instead. No check of
+// b may be under way.
 func (c *checker) due(b *Backend) {
 	c.timers.stop(b)
 	switch s, because := &b.checking, b.downBecause.Load(); {
@@ -271,7 +276,7 @@ func (c *checker) start(b *Backend) {
 	}
 }
 
-// inGoroutine leaves the rest of the check under way to f.
+// inGoroutine completes the current check of b by calling f in a new goroutine.
 func (c *checker) inGoroutine(b *Backend, f func(context.Context) error) {
 	s := &b.checking
 	if s.phase == checkLate {
@@ -287,7 +292,8 @@ func (c *checker) inGoroutine(b *Backend, f func(context.Context) error) {
 	})
 }
 
-// abort makes the check under way void, if there is one. If it has a goroutine, it ends only when that does.
+// abort cancels the current check of b, if there is one, and discards its result. A check that runs in a goroutine
+// counts as under way until that goroutine has returned.
 func (c *checker) abort(b *Backend) {
 	s := &b.checking
 	switch s.phase {
@@ -337,7 +343,8 @@ func (c *checker) finish(b *Backend, err error, took time.Duration) {
 	c.handleFailure(b)
 }
 
-// count adds a check to the counters. The frequent checks of a restarting backend count as failures only at the regular pace.
+// count adds a check to the backend's counters. A restarting backend is checked much more often than usual, so only one
+// of its failed checks is counted per regular interval.
 func (c *checker) count(b *Backend, cfg *CheckConfig, err error) {
 	s := &b.checking
 	if err != nil && s.health.outage.restarting {
@@ -379,7 +386,8 @@ func (c *checker) rampUp(b *Backend) {
 	}
 }
 
-// handleFailure handles the refused connection that a loop has reported, if there is one. A check under way ends first.
+// handleFailure handles the refused connection that a loop has reported, if there is one. While a check is under way it
+// does nothing; finish calls it again.
 func (c *checker) handleFailure(b *Backend) {
 	s := &b.checking
 	if b.failure.Load() == nil || s.underWay() || s.phase == checkRetired {
@@ -401,7 +409,8 @@ func (c *checker) handleFailure(b *Backend) {
 	b.recordSuspicion(&s.health)
 }
 
-// handleLate suspects a backend that has kept a request waiting. The next check that passes clears it.
+// handleLate marks a backend as suspect because it has kept a request waiting. The next passed check ends the
+// suspicion.
 func (c *checker) handleLate(b *Backend) {
 	s := &b.checking
 	if s.phase == checkRetired || s.health.suspect {
@@ -409,7 +418,8 @@ func (c *checker) handleLate(b *Backend) {
 	}
 	b.recordSuspicion(&s.health)
 	if b.unchecked.Load() && !s.underWay() {
-		c.pause(b, b.pool.view.Load().cfg.Check.Interval) // no event would tell that it is back, so try again
+		// Without checks nothing would show that the backend is back, so the suspicion ends after one interval.
+		c.pause(b, b.pool.view.Load().cfg.Check.Interval)
 		return
 	}
 	c.checkNow(b)
@@ -422,8 +432,8 @@ func (c *checker) checkNow(b *Backend) {
 	}
 }
 
-// recheck checks b now, and forgets its failures. A check under way does not count, since packets that were sent while
-// the network was away are repeated only after a second or more.
+// recheck checks b now, and forgets its failures. It aborts a check that is under way, since TCP retransmits packets
+// that were lost during a network outage only after a second or more.
 func (c *checker) recheck(b *Backend) {
 	s := &b.checking
 	if s.phase == checkRetired {
@@ -493,7 +503,7 @@ func (t *checkTimers) Swap(i, j int) {
 	h[i].b.checking.timer, h[j].b.checking.timer = i+1, j+1
 }
 
-// Push implements heap.Interface. set does without it, since it would allocate.
+// Push implements heap.Interface. checkTimers.set does not call heap.Push, which would allocate.
 func (t *checkTimers) Push(x any) { t.set(x.(checkTimer).b, x.(checkTimer).at) }
 
 // Pop implements heap.Interface.

@@ -7,10 +7,10 @@ import (
 	"unique"
 )
 
-// An address that stands in several pools with the same check is asked once. Its backends are due at the same time, and
-// each takes the result of a check that began after it was due. Each keeps its own health. Checks with TLS, at Unix
-// sockets and by a Checker are not shared. Checks are the same if they send and expect the same, with the same interval,
-// jitter and timeout.
+// Backends in several pools that have the same address and the same check share that check, so the app is asked only
+// once. They are scheduled for the same time, and each takes the result of a check that began after it became due. Each
+// backend still has its own health state. Two checks are the same if they send and expect the same data, with the same
+// interval, jitter and timeout. Checks that use TLS, a Unix socket or a Checker are never shared.
 
 // checkKey is equal for backends that can share their checks.
 type checkKey struct {
@@ -19,7 +19,8 @@ type checkKey struct {
 	config unique.Handle[string]
 }
 
-// checkIdentity is the checkKey.config of a pool. The checker makes it when it needs it, so a reload does not wait for it.
+// checkIdentity caches the checkKey.config of a pool. The checker computes the value on first use, so that a reload
+// does not have to wait for it.
 type checkIdentity struct {
 	from   *CheckConfig
 	config unique.Handle[string]
@@ -32,14 +33,14 @@ func (id *checkIdentity) of(c *CheckConfig) unique.Handle[string] {
 	return id.config
 }
 
-// sharedCheck is the latest check of the backends with one key.
+// sharedCheck is the state of the latest check for all backends with the same checkKey.
 type sharedCheck struct {
 	key   checkKey
 	users int
-	next  time.Duration // when they are due
+	next  time.Duration // when the next check of these backends is due
 
 	began  time.Duration
-	asking *Backend // nil: it has ended
+	asking *Backend // the backend whose check is under way; nil if the check has ended
 	result *checkResult
 }
 
@@ -48,7 +49,7 @@ type checkResult struct {
 	took time.Duration
 }
 
-// share finds the sharedCheck of b, by the present configuration.
+// share attaches b to the sharedCheck that fits its current configuration, or detaches b if its check cannot be shared.
 func (c *checker) share(b *Backend, v *poolView) {
 	s, key := &b.checking, checkKey{b.addr, uint16(b.checkPort.Load()), b.pool.checkID.of(&v.cfg.Check)}
 	can := v.cfg.Check.Checker == nil && v.checkTLS == nil && b.socket == ""
@@ -74,8 +75,8 @@ func (c *checker) unshare(b *Backend) {
 	}
 }
 
-// join lets b have the result of another backend's check, and reports whether there is one. If not, others may have
-// that of the check that b begins now.
+// join lets b use the check of another backend, running or finished, if that check began after b became due. If there
+// is no such check, join returns false: b must then run its own, which other backends can join.
 func (c *checker) join(b *Backend) bool {
 	s := &b.checking
 	switch sh := s.shared; {
@@ -93,7 +94,8 @@ func (c *checker) join(b *Backend) bool {
 	return true
 }
 
-// passOn gives the result of b's check to those that wait for it. If it is nil, they are due again.
+// passOn gives the result r of b's check to the backends that wait for it. r is nil if the check was aborted, and those
+// backends are then due again.
 func (c *checker) passOn(b *Backend, r *checkResult) {
 	s := &b.checking
 	if sh := s.shared; sh != nil && sh.asking == b {
@@ -105,7 +107,7 @@ func (c *checker) passOn(b *Backend, r *checkResult) {
 	s.followers = nil
 	for _, f := range followers {
 		switch {
-		case f.checking.leader != b: // it has stopped waiting
+		case f.checking.leader != b: // f no longer waits for b
 		case r == nil:
 			f.checking.leader = nil
 			c.due(f)
@@ -115,7 +117,8 @@ func (c *checker) passOn(b *Backend, r *checkResult) {
 	}
 }
 
-// together returns when a backend is due that would be due at own by itself.
+// together returns the common time of the next check for the backends that share sh. own is the time that the calling
+// backend would choose alone. It becomes the common time unless another backend has set one that still lies ahead.
 func (sh *sharedCheck) together(now, own time.Duration) time.Duration {
 	if sh.users == 1 || sh.next < now+recheckGap {
 		sh.next = own

@@ -20,36 +20,41 @@ import (
 // maxDirectResponse bounds what the checker itself reads of a response, in bytes.
 const maxDirectResponse = 8 << 10
 
-// usualResponse is enough bytes for most responses.
+// usualResponse is a buffer size, in bytes, that holds most responses to checks.
 const usualResponse = 4 << 10
 
-// directCheck is what the checker keeps of a backend for direct checks.
+// directCheck is a backend's state for direct checks: see checkSockets.
 type directCheck struct {
 	question *check.Direct // nil: the check is not direct
-	asker    *check.Asker  // what question was made from
-	port     uint16        // likewise
+	asker    *check.Asker  // the Asker from which question was built
+	port     uint16        // the check port with which question was built
 
-	sent   bool // the request of the check under way
-	brief  bool // it ends with a reset: after a whole response, or instead of the last packet of the handshake
+	sent bool // the request of the current check has been sent
+	// brief is true if the connection is to end with a reset, which follows a complete response or replaces the last
+	// packet of the handshake.
+	brief  bool
 	socket checkSocket
 }
 
-// checkSocket is a socket in epoll. Its events have its id, since a child process may keep a closed socket for a moment,
-// while its descriptor is used again.
+// checkSocket is a socket that is registered with epoll. Its events carry the id and not the descriptor: a child
+// process may keep a closed socket alive for a moment, so events may still come when the descriptor's number has been
+// reused.
 type checkSocket struct{ fd, id int32 }
 
-// checkSockets makes the direct checks: those that only connect, and most of those by plain HTTP. It belongs to the
-// checker's goroutine. The methods that the checker calls without a check under way allow a nil receiver.
+// checkSockets makes the direct checks, which need no goroutine: those that only connect, and most plain HTTP checks.
+// Only the checker's goroutine uses it. The methods that the checker calls without a check under way allow a nil
+// receiver.
 type checkSockets struct {
 	checker *checker
 	epoll   int
 	lastID  int32
 	pending map[int32]*Backend // by the id of the socket
-	spare   [2][]checkSocket   // left by brief checks, for IPv4 and IPv6; at most maxNewChecks of each
+	spare   [2][]checkSocket   // reset sockets for reuse, for IPv4 and IPv6; at most maxNewChecks of each
 	events  [64]unix.EpollEvent
 
-	// bell is an epoll descriptor that the runtime polls. It has only epoll in it, and only while the checker sleeps:
-	// otherwise each event would wake another thread.
+	// bell is a second epoll descriptor, which the Go runtime polls in order to wake the checker. It watches only the
+	// descriptor in the field epoll, and is armed only when the checker goes to sleep. Otherwise each socket event
+	// would wake another thread.
 	bell     *os.File
 	bellFD   int
 	watching bool
@@ -94,7 +99,8 @@ func (s *checkSockets) close() {
 	loop.Close(s.epoll)
 }
 
-// start begins a check of b, unless it is not direct. It may end at once.
+// start begins a direct check of b, which may finish before start returns. It returns false if b's check cannot be
+// direct.
 func (s *checkSockets) start(b *Backend, v *poolView) (direct bool) {
 	if s == nil {
 		return false
@@ -103,7 +109,8 @@ func (s *checkSockets) start(b *Backend, v *poolView) (direct bool) {
 	if d.update(b, v); d.question == nil {
 		return false
 	}
-	// A whole handshake would wake the app, which may log the empty connection, or hold it against this host.
+	// A check that only connects does not complete the handshake. That would wake the app, which may log the empty
+	// connection, or count it as an error of this host.
 	d.sent, d.brief = false, d.question.Request == nil
 	if errno := s.open(d); errno != 0 {
 		s.checker.finish(b, d.question.NoConnection(errno), s.checker.now()-b.checking.began)
@@ -142,7 +149,7 @@ func (s *checkSockets) spareFor(d *directCheck) *[]checkSocket {
 	return &s.spare[0]
 }
 
-// update makes the question again if the configuration has changed.
+// update rebuilds d.question if the configuration has changed.
 func (d *directCheck) update(b *Backend, v *poolView) {
 	cfg, port := &v.cfg.Check, uint16(b.checkPort.Load())
 	if d.asker == cfg.prober && d.port == port {
@@ -161,15 +168,15 @@ func (d *directCheck) update(b *Backend, v *poolView) {
 	}
 }
 
-// connected goes on when the handshake has ended, well or not.
+// connected continues the check of b after the TCP handshake has succeeded or failed.
 func (s *checkSockets) connected(b *Backend, ev loop.Events) {
 	d, h := &b.checking.direct, &b.checking.health
 	fd, q, errno := int(d.socket.fd), d.question, syscall.Errno(0)
 	if ev&loop.Broken != 0 {
 		errno = loop.SocketError(fd)
 	} else if (!h.up || h.streak > 0) && loop.LocalAddr(fd) == q.Addr {
-		// If no program listens at a port that the kernel gives to clients, a socket may connect to itself. That is too
-		// rare to spend a system call on a backend that has just been well.
+		// If no program listens on a port in the kernel's ephemeral range, a socket may connect to itself. That is
+		// rare, so the system call that detects it is skipped for a backend that is up and has passed its last check.
 		errno = unix.ECONNREFUSED
 	}
 	switch {
@@ -189,7 +196,7 @@ func (s *checkSockets) connected(b *Backend, ev loop.Events) {
 	}
 }
 
-// poll goes on with the checks whose sockets are ready.
+// poll continues the checks whose sockets are ready.
 func (s *checkSockets) poll() {
 	if s == nil {
 		return
@@ -208,14 +215,17 @@ func (s *checkSockets) poll() {
 	}
 }
 
-// read judges a response that has come whole. For one that is long, or comes in pieces, a goroutine begins again.
+// read reads and judges the response to b's check. If the response is long or incomplete, a goroutine takes over the
+// socket and parses the response again from its start.
 func (s *checkSockets) read(b *Backend) {
 	d, r := &b.checking.direct, &s.response
 	fd, q := int(d.socket.fd), d.question
 	*r = availableBytes{fd: fd, got: r.got[:0]}
-	n, _ := r.Read(s.first[:]) // the next read has the same error
+	n, _ := r.Read(s.first[:]) // r remembers an error, and returns it again from the next read
 	if s.passes(q, s.first[:n]) {
-		d.brief = s.checker.many() // an orderly end leaves a socket in TIME_WAIT for a minute: 300,000 for 5,000 backends
+		// With many backends, end with a reset. An orderly close leaves a socket in TIME_WAIT for a minute, which adds
+		// up to 300,000 sockets for 5,000 backends.
+		d.brief = s.checker.many()
 		s.finish(b, nil)
 		return
 	}
@@ -224,7 +234,7 @@ func (s *checkSockets) read(b *Backend) {
 		s.finish(b, err)
 	case len(r.got) > 0:
 		delete(s.pending, d.socket.id)
-		_ = epollControl(s.epoll, unix.EPOLL_CTL_DEL, fd, 0, 0) // if it stays, poll ignores it
+		_ = epollControl(s.epoll, unix.EPOLL_CTL_DEL, fd, 0, 0) // if this fails, poll ignores the events of the socket
 		got := bytes.Clone(r.got)
 		s.checker.inGoroutine(b, func(ctx context.Context) error {
 			f := os.NewFile(uintptr(fd), "check")
@@ -235,19 +245,20 @@ func (s *checkSockets) read(b *Backend) {
 	}
 }
 
-// passes recognises the usual good response, and leaves no garbage. The response must be whole, since a server that is
+// passes recognises the usual good response without allocating. The response must be complete, since a server that is
 // still writing would log the end of the connection as an error.
 func (s *checkSockets) passes(q *check.Direct, response []byte) bool {
 	defer s.head.Reset()
 	n, err := s.head.Parse(response, &http1.Limits{}, http1.RequestInfo{})
-	return err == nil && n > 0 && !s.head.Interim() && q.Passes(s.head.Status) && s.head.ContentLength == int64(len(response)-n)
+	hasFinalHead := err == nil && n > 0 && !s.head.Interim()
+	return hasFinalHead && q.Passes(s.head.Status) && s.head.ContentLength == int64(len(response)-n)
 }
 
 // availableBytes reads what a socket has now, and keeps a copy.
 type availableBytes struct {
 	fd  int
 	got []byte
-	err error // that has ended the reading; EAGAIN: more was wanted
+	err error // the error that has ended the reading; EAGAIN if the caller wanted more than was available
 }
 
 // Read implements io.Reader.
@@ -285,8 +296,8 @@ func (s *checkSockets) finish(b *Backend, err error) {
 	s.checker.finish(b, err, took)
 }
 
-// release ends the connection of the check under way. Among many backends the socket of a brief check is used again,
-// since making and closing one costs as much as the handshake.
+// release ends the connection of b's current check. If there are many backends, a socket that was reset is kept for
+// reuse, since creating and closing a socket costs as much as the handshake.
 func (s *checkSockets) release(b *Backend) {
 	d := &b.checking.direct
 	delete(s.pending, d.socket.id)
@@ -309,7 +320,7 @@ func (s *checkSockets) watch() {
 	}
 	s.watching = true
 	s.checker.group.Go(func() {
-		_ = raw.Read(func(fd uintptr) bool { // it fails when the checker has ended
+		_ = raw.Read(func(fd uintptr) bool { // Read fails only when the checker has ended
 			var one [1]unix.EpollEvent
 			return epollReady(int(fd), one[:]) > 0
 		})

@@ -20,8 +20,8 @@ const (
 	// client has read it (RFC 9112, 9.6).
 	lingerTime = 5 * time.Second
 	lingerKiB  = 16 << 10
-	// uploadTime is the only bound for a client that was answered while it still sends the body of its request.
-	// Many clients look at the response only when they have sent everything.
+	// uploadTime replaces lingerTime and lingerKiB for a client that got its response while it was still sending the
+	// body of its request. Many clients look at the response only when they have sent everything.
 	uploadTime = 30 * time.Second
 	// refusedTime is lingerTime for a connection that was refused.
 	refusedTime = time.Second
@@ -45,17 +45,18 @@ const (
 	phaseHead        phase = iota // idle (no exchange), or receiving a head
 	phaseProxyHeader              // a PROXY header must come first
 	phaseServerName               // a TLS ClientHello must come first, to route by its name
-	phaseHandshake                // of TLS
+	phaseHandshake                // the TLS handshake is under way
 	phaseBusy                     // an exchange is under way
 	phaseTunnel                   // the backend has switched protocols
-	phaseHTTP2                    // its streams are clients of their own
-	phaseLinger                   // answered and shut down; waits for the client's end
-	phaseUpload                   // the same, but the client still sends its last request
-	phaseCut                      // gets a reset when it has received what is under way
+	phaseHTTP2                    // the connection speaks HTTP/2; each stream is a client of its own
+	phaseLinger                   // the last response is sent and our side is shut down; the client has yet to close
+	phaseUpload                   // like phaseLinger, but the client is still sending its last request
+	phaseCut                      // the response was cut; the connection ends once the written bytes are delivered
 	phaseClosed
 )
 
-// client is one connection from a client. An idle connection holds nothing else.
+// client is one connection from a client, or one HTTP/2 or HTTP/3 stream. An idle connection holds no buffer and no
+// exchange.
 type client struct {
 	w     *worker
 	via   *transport
@@ -63,19 +64,19 @@ type client struct {
 	token loop.Token
 	x     *exchange // nil while idle
 	timer loop.Timer
-	peer  [16]byte // its address; half as large as a netip.Addr and its port
+	peer  [16]byte // the client's IP address; a netip.AddrPort would take twice the space
 	fd    int32
 	phase phase
 
-	readable, writable bool   // until a call says otherwise
+	readable, writable bool   // set by epoll events; cleared when a read or write finds the socket not ready
 	eof                bool   // the client has closed its sending side
 	broken             bool   // the connection is gone
 	served             bool   // a request was answered, and the connection kept
-	port               uint16 // the client's
+	port               uint16 // the client's port
 	drained            uint16 // KiB read by discard, each read rounded up
 
-	refused     refusal // why its first request is refused; wanted: it is served
-	countedBits uint8   // as one of its source's connections, by this many bits of the address; 0: not counted
+	refused     refusal // why its first request will be refused, or notRefused
+	countedBits uint8   // the prefix length with which it counts towards SourceLimits.MaxConn; 0: not counted
 }
 
 func (w *worker) newClient(l *listener, fd int, peer netip.AddrPort) {
@@ -132,9 +133,11 @@ func (c *client) Ready(ev loop.Events) {
 	switch {
 	case ev&loop.Broken == 0:
 	case c.phase == phaseTunnel && !c.x.tunnel.clientDone:
-		c.readable, c.eof = true, true // the connection may have ended in order: reading tells
+		c.readable, c.eof = true, true // the connection may have ended in order; the next read will tell
 	case c.phase == phaseBusy && c.x.queued.queue != nil && c.x.outlivesClient():
-		c.readable, c.eof = true, true // a client that closes with unread bytes, such as TLS tickets, sends a reset
+		// The queued request must survive. A client that closes with unread bytes, such as TLS session tickets, sends a
+		// reset although it did not mean to abort.
+		c.readable, c.eof = true, true
 	default:
 		c.broken = true
 	}
@@ -156,7 +159,7 @@ func (c *client) run() {
 			more = c.readRequest()
 		case phaseBusy:
 			if more = c.x.pump(); c.x != nil && c.x.toClient.filter != nil {
-				n = maxSteps // one filtered piece may take as long as many others
+				n = maxSteps // end the turn: compressing one piece may take as long as many other steps
 			}
 		case phaseTunnel:
 			more = c.x.pumpTunnel()
@@ -176,12 +179,12 @@ func (c *client) run() {
 		c.abort()
 		return
 	}
-	if c.refused != notRefused && c.phase == phaseHead { // no timer runs for it
+	if c.refused != notRefused && c.phase == phaseHead { // the connection is refused, so do not wait for its request
 		c.refuseWithoutRequest()
 		c.run()
 		return
 	}
-	// Register with epoll before arm. Otherwise a short timer can fire first and cause a false 408.
+	// Register with epoll before arming the timers. Otherwise a short timer can fire first and cause a false 408.
 	if c.unregistered() && (more || !c.mayStayUnregistered()) && !c.register() {
 		return
 	}
@@ -283,7 +286,7 @@ func (c *client) parse(buf []byte) bool {
 		if len(x.in) == 0 {
 			x.in = append(c.w.get(len(buf)+smallBuffer/4), buf...)
 		}
-		c.w.Acknowledge(int(c.fd)) // a client without TCP_NODELAY may be holding the rest back
+		c.w.Acknowledge(int(c.fd)) // a client without TCP_NODELAY may send the rest only after our ACK
 		return c.readable
 	}
 	c.phase = phaseBusy
@@ -313,8 +316,8 @@ func (c *client) next() {
 	c.w.Wheel.Set(&c.timer, c, c.w.Now()+wait)
 }
 
-// finish ends the connection after its last response. It closes at once if everything that the client sent was
-// read. Otherwise it reads on for a while. wait says how: phaseLinger or phaseUpload.
+// finish ends the connection after its last response. It closes at once if everything that the client sent was read.
+// Otherwise it reads and discards input for a while, in the phase wait: phaseLinger or phaseUpload.
 func (c *client) finish(unread bool, wait phase) {
 	if c.x != nil {
 		c.w.freeExchange(c.x)
@@ -328,7 +331,7 @@ func (c *client) finish(unread bool, wait phase) {
 	c.linger(wait)
 }
 
-// linger reads on for a while before the connection is closed.
+// linger enters a phase in which the client's input is read and discarded for a while, before the connection is closed.
 func (c *client) linger(as phase) {
 	c.phase = as
 	c.readable = true
@@ -351,21 +354,24 @@ func (c *client) drain() bool {
 		return false
 	}
 	ok := c.discard()
-	if c.eof && !ok || c.broken || c.drained > lingerKiB && c.phase == phaseLinger {
+	ended := c.eof && !ok || c.broken
+	sentTooMuch := c.drained > lingerKiB && c.phase == phaseLinger
+	if ended || sentTooMuch {
 		c.close()
 	}
 	return ok
 }
 
-// discard reads once, and only counts what has come. It reports whether anything has.
+// discard reads once, and drops the bytes after counting them in c.drained. It reports whether it has read anything.
 func (c *client) discard() bool {
 	n, ok := c.receive(c.w.rbuf)
 	c.drained += uint16((n + 1023) >> 10)
 	return ok
 }
 
-// guard is called before the client gets bytes whose end is marked only by the end of the connection: see loop.Loop.Guard.
-// A stream of HTTP/2 or 3 has a mark of its own.
+// guard makes the connection end with a reset if the process dies, so that the client does not take truncated data for
+// complete: see loop.Loop.Guard. It is called before sending data whose end only the closing of the connection marks.
+// Streams of HTTP/2 and 3 need no guard, since they mark their end explicitly.
 func (c *client) guard() {
 	if c.via.stream == nil {
 		c.w.Guard(int(c.fd))
@@ -559,7 +565,7 @@ func (c *client) readProxyHeader() bool {
 		return false
 	}
 	if k, errno := loop.Receive(int(c.fd), c.w.rbuf[:n]); k != n || errno != 0 {
-		c.broken = true // the bytes were there just now
+		c.broken = true // peek has just seen these bytes, so the connection must have failed
 		return false
 	}
 	c.readable = true
@@ -607,7 +613,8 @@ func (c *client) readServerName() bool {
 	return true
 }
 
-// startPlain sends a connection that does not begin with TLS to its pool, and reports whether there is one.
+// startPlain sends a connection that does not begin with TLS to FrontendConfig.PlainPool. It returns false if no such
+// pool is configured.
 func (c *client) startPlain() bool {
 	v := c.f.view.Load().byName[withoutTLS]
 	if v != nil {
@@ -617,11 +624,18 @@ func (c *client) startPlain() bool {
 	return v != nil
 }
 
-// mustReconnect reports whether the connection ends after the next response, so that the client makes a new one. It does so also
-// if a reload requires client certificates, or other ones, since the connection was made.
+// mustReconnect reports whether the connection must end after the next response, so that the client makes a new one.
+// That is so if its frontend was removed, during a drain, and if a reload has changed the demands on client
+// certificates since the handshake.
 func (c *client) mustReconnect() bool {
 	s := c.f.view.Load().tls
-	return c.f.retired.Load() || c.draining() || s != nil && (s.requiredCAs != nil && s.requiredCAs != c.via.verifiedBy || s.hosts != nil && c.peerOutdated())
+	return c.f.retired.Load() || c.draining() || s != nil && c.needsNewHandshake(s)
+}
+
+// needsNewHandshake reports whether s demands a client certificate that the connection's handshake has not verified.
+func (c *client) needsNewHandshake(s *tlsServer) bool {
+	authoritiesChanged := s.requiredCAs != nil && s.requiredCAs != c.via.verifiedBy
+	return authoritiesChanged || s.hosts != nil && c.peerOutdated()
 }
 
 // draining reports whether a drain ends this connection.
@@ -640,7 +654,7 @@ func (c *client) draining() bool {
 	return slices.Contains(*addrs, loop.LocalAddr(int(c.fd)).Addr()) // not via.dst, which a PROXY header may have set
 }
 
-// source and target are the client's address and the address that it connected to.
+// source returns the client's address.
 func (c *client) source() netip.AddrPort {
 	if c.via.src.IsValid() {
 		return c.via.src
@@ -648,9 +662,11 @@ func (c *client) source() netip.AddrPort {
 	if addr := loop.PeerAddr(int(c.fd)); addr.IsValid() || c.port == 0 {
 		return addr
 	}
-	return netip.AddrPortFrom(netip.AddrFrom16(c.peer).Unmap(), c.port) // the kernel does not tell after a reset
+	// After a reset, the kernel no longer reports the peer's address.
+	return netip.AddrPortFrom(netip.AddrFrom16(c.peer).Unmap(), c.port)
 }
 
+// destination returns the address to which the client has connected.
 func (c *client) destination() netip.AddrPort {
 	if c.via.dst.IsValid() {
 		return c.via.dst

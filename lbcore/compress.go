@@ -26,11 +26,11 @@ func (c *CompressionConfig) rule() (*compress.Rule, error) {
 	return compress.New(c.Algorithms, c.Types, c.MinSize)
 }
 
-// CompressionCounters only grow.
+// CompressionCounters count the work of compression. They only grow.
 type CompressionCounters struct {
-	Answers           uint64 // that were compressed
-	Full              uint64 // not compressed, because too many others were at that time, or memory was low
-	BytesIn, BytesOut uint64 // of bodies, before and after
+	Answers           uint64 // responses that were compressed
+	Full              uint64 // responses left uncompressed because all encoders were in use, or memory was low
+	BytesIn, BytesOut uint64 // bytes of the bodies before and after compression
 }
 
 // compressCounts are written by one loop.

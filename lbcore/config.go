@@ -19,7 +19,7 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// Bounds of Config and of the sets.
+// Bounds and defaults of the configuration.
 const (
 	MaxLoops       = 64
 	MaxWeight      = 256
@@ -42,12 +42,12 @@ type Config struct {
 	// bounds them. Loops that accept at the same moment may exceed it, by one each.
 	TotalMaxConns int
 	// Memory, if not nil, gives the process a memory budget. It is called up to 50 times a second. Near the budget, the
-	// Proxy reads less ahead, compresses nothing, and forces garbage collections. Then it closes slow
-	// connections that have a backlog. If others fill the budget, it refuses new ones.
+	// Proxy reads less ahead, compresses nothing, and forces garbage collections. Then it closes slow connections that
+	// have a backlog. If other connections still fill the budget, it refuses new connections.
 	Memory func() MemoryLimits
-	// IdleChanges, if not nil, receives the connections of browsers that have been idle for 0.1 s, and those that are idle no more.
-	// It needs a buffer. At most 2,560 changes are reported in a second, and none while the buffer is full. Listeners for
-	// Multipath TCP, which net.Listen makes by default, get no reports.
+	// IdleChanges, if not nil, receives a report when a browser's connection has been idle for 0.1 s, and when it
+	// ceases to be idle. The channel must be buffered. At most 2,560 changes are reported in a second, and none while
+	// the channel is full. There are no reports for listeners with Multipath TCP, which net.Listen enables by default.
 	IdleChanges chan<- []IdleChange
 	// Log receives what an operator should know. nil means slog.Default().
 	Log *slog.Logger
@@ -77,8 +77,9 @@ type FrontendConfig struct {
 	// Trusted are the networks of proxies in front of this one, at most route.MaxNetworks. What they write into those
 	// fields goes on, with our own entry after it.
 	Trusted []netip.Prefix
-	// Via is the pseudonym that requests get in the field Via (RFC 9110, 7.6.3), at most MaxVia bytes of
-	// visible ASCII; empty: none. Some servers do not compress their responses if there is one.
+	// Via is the pseudonym that requests get in the field Via (RFC 9110, 7.6.3), at most MaxVia bytes of visible ASCII.
+	// If it is empty, no such field is added. Some servers do not compress their responses to requests with a Via
+	// field.
 	Via string
 	// Mode is ModeHTTP (the default) or ModeTCP. A TCP connection is a tunnel: see Timeouts.Tunnel. If no
 	// backend is up, it is reset.
@@ -87,7 +88,7 @@ type FrontendConfig struct {
 	// Connections that ask for no such name go to Pool. At most MaxSNIRoutes.
 	SNI []SNIRoute
 	// PlainPool gets the connections that do not begin with TLS, or send nothing within Timeouts.Header. It is for
-	// ModeTCP without TLS. Empty: with SNI they are reset, and without it they go to Pool.
+	// ModeTCP without TLS. If it is empty, such connections are reset if SNI has routes, and otherwise go to Pool.
 	PlainPool string
 	// AcceptProxy are the networks of proxies whose connections must begin with a header of the PROXY protocol,
 	// version 1 or 2. No other connection may begin with one. At most MaxAcceptProxy.
@@ -96,7 +97,7 @@ type FrontendConfig struct {
 	// queue. 0 means that only Config.MaxConns bounds them. At most MaxMaxConn. Loops that accept at the same
 	// moment may exceed it, by one each.
 	MaxConn int
-	// Sources limits what each source may do.
+	// Sources limits the connections and requests of each source, which is a client's address or IPv6 network.
 	Sources SourceLimits
 	// TLS is for TLS with clients, below HTTP or TCP; nil: they use none.
 	TLS *TLSConfig
@@ -106,27 +107,29 @@ type FrontendConfig struct {
 	HTTP3 *HTTP3Config
 	// Tracing records requests of ModeHTTP as spans; nil: none are recorded.
 	Tracing *Tracing
-	// Proofs are shown to authorities that issue certificates; nil: there are none.
+	// Proofs are the responses to the ACME challenges of certificate authorities; nil: the frontend answers no
+	// challenges.
 	Proofs *Proofs
 	// Compression says which responses of ModeHTTP are compressed; nil: none.
 	Compression *CompressionConfig
 	// RedirectHTTPS, if not 0, answers every request with a redirect to the same URL over TLS, on this port. A request
 	// that has reached a proxy in Trusted or AcceptProxy over TLS is served instead.
 	RedirectHTTPS int
-	// Rules say which requests go to another pool, are changed, redirected or answered: see package route. A
-	// request that matches no rule goes to Pool, or is answered with 404 if Pool is "". At most route.MaxRules;
-	// only with ModeHTTP, and only if RedirectHTTPS leaves requests.
+	// Rules say which requests go to another pool, are changed, redirected or answered: see package route. A request
+	// that matches no rule goes to Pool, or is answered with 404 if Pool is "". At most route.MaxRules. Rules need
+	// ModeHTTP, and are not allowed if RedirectHTTPS redirects every request.
 	Rules []route.Rule
-	// Filters protect and change requests. Every one that fits applies, whichever rule routes the request. At most
-	// route.MaxFilters; only with ModeHTTP, and only if RedirectHTTPS leaves requests.
+	// Filters protect and change requests. Every filter whose conditions match applies, whichever rule routes the
+	// request. At most route.MaxFilters. Filters need ModeHTTP, and are not allowed if RedirectHTTPS redirects every
+	// request.
 	Filters []route.Filter
-	// KeySecret salts the digests by which route.Filter.KeyRate counts keys, so that nobody can test guesses against a
-	// SourceCount. Proxies that share their counts need the same.
+	// KeySecret salts the digests by which route.Filter.KeyRate counts keys, so that nobody who sees a SourceCount can
+	// test guesses of a key against it. Proxies that share their counts need the same secret.
 	KeySecret []byte
 	// Auth has the users whose passwords rules can ask for.
 	Auth []Auth
-	// TrustedHeader is the header in which the proxies in Trusted name their client, by its last address. Empty:
-	// X-Forwarded-For or Forwarded, in which addresses of trusted proxies are skipped.
+	// TrustedHeader is the header in which the proxies in Trusted name their client; the last address in it counts. If
+	// it is empty, X-Forwarded-For or Forwarded is used, and the addresses of trusted proxies in it are skipped.
 	TrustedHeader string
 	// AccessLog says what is written about requests and TCP connections.
 	AccessLog AccessLog
@@ -163,15 +166,16 @@ type BackendConfig struct {
 	// under the same ID is a new app, which is checked first.
 	ID   string
 	Addr netip.AddrPort
-	// Name is what formats show for the backend; empty: ID.
+	// Name is the backend's name in custom log lines and formatted headers. If it is empty, ID is used.
 	Name string
 	// Socket is the path of a Unix socket on this host, instead of Addr.
 	Socket string
-	// Host is the name by which Addr was found, if any: see BackendTLS.ServerName. A new Host is a new app.
+	// Host is the host name that was resolved to Addr, if any: see BackendTLS.ServerName. A backend whose Host changes
+	// counts as a new app.
 	Host string
 	// Weight is its share of the requests, 1 to MaxWeight. 0 means DefaultWeight.
 	Weight int
-	// MaxConn replaces the pool's MaxConn; 0: it does not.
+	// MaxConn replaces the pool's MaxConn for this backend, unless it is 0.
 	MaxConn int
 	// Backup means that the backend gets requests only while no other one of the pool is up.
 	Backup bool
@@ -180,19 +184,20 @@ type BackendConfig struct {
 	// StickyOnly means that the backend gets only requests that stick to it by their cookie
 	// (PoolConfig.Sticky).
 	StickyOnly bool
-	// Cookie is the value of the sticky cookie for this backend, in place of a MAC, so that another program can share the
-	// cookie. Clients can read and choose it. If several backends that get requests have one value, it leads to the first.
-	// It must pass [option.IsCookieValue]; empty: there is none.
+	// Cookie is the value of the sticky cookie for this backend, in place of a computed MAC (message authentication
+	// code), so that another program can share the cookie. Clients can read the value, and so choose their backend. If
+	// several backends that get requests have the same value, the cookie leads to the first of them. The value must
+	// pass [option.IsCookieValue]. If it is empty, the MAC is used.
 	Cookie string
 	// Unchecked means that the backend counts as up without a check.
 	Unchecked bool
 	// CheckPort is the port for checks; 0: Addr's port.
 	CheckPort uint16
-	// Closed counts commands to close the backend's connections. When it grows, they are closed, together with
-	// the requests on them.
+	// Closed counts the commands to close the backend's connections. Whenever the number grows, the connections are
+	// closed, together with the requests on them.
 	Closed uint64
-	// Unreachable means that the caller has lost the agent that speaks for the backend. It is down without a check, like
-	// one that is silent.
+	// Unreachable means that the caller has lost contact with the agent that reports this backend. The backend is then
+	// down without a check, like a backend that does not answer.
 	Unreachable bool
 	// Failing says why the check of the backend's agent fails. Unless it is empty, the backend is down without a check.
 	Failing string
@@ -346,8 +351,8 @@ func orDefault(d *time.Duration, def time.Duration) {
 	}
 }
 
-// visible reports whether s is free of what could break out of a request line
-// or header field.
+// visible reports whether s has only visible ASCII characters, so that it cannot break out of a request line or header
+// field.
 func visible(s string) bool {
 	for i := range len(s) {
 		if s[i] <= ' ' || s[i] >= 0x7f {
@@ -394,25 +399,28 @@ type PoolConfig struct {
 	// RetryDelay is how long a request that no backend has accepted waits for its next retry. With 0 it fails instead,
 	// unless RestartWait is set.
 	RetryDelay time.Duration
-	// RestartWait is how long after a backend's first refusal its sticky clients and its backups wait for it. A request that
-	// no other backend can serve keeps trying for at least this long, and until its backend is down, for up to 10 s.
-	// Requests also wait after the last backend has drained or left. It has no effect beside a RetryDelay, or with 0 Retries.
+	// RestartWait gives an app time to restart. For this long after a backend first refuses a connection, its sticky
+	// clients wait for it, and no backup replaces it. A request that no other backend can serve keeps trying for at
+	// least this long, and then until its backend is down, for up to 10 s. Requests also wait after the pool's last
+	// backend has drained or left. RestartWait has no effect if RetryDelay is set, or if Retries is 0.
 	RestartWait time.Duration
 	// Outlier ejects backends that fail requests.
 	Outlier OutlierConfig
 	// OneBackup means that only the first backup that is up gets requests, in the order of Pool.Set.
 	OneBackup bool
-	// CloseOnDown closes the connections to a backend that goes down, together with the requests on them. It is
-	// for databases whose clients must not stay with a server that is no longer the leader.
-	// That includes one that leaves the pool, but not one that is full, or silent only here: see PeerView.
+	// CloseOnDown closes the connections to a backend that goes down or leaves the pool, together with the requests on
+	// them. It is for databases whose clients must not stay with a server that is no longer the leader. A backend keeps
+	// its connections if it merely has too many of them, or if it is silent here but up at another balancer: see
+	// PeerView.
 	CloseOnDown bool
-	// Failback is FailbackNew if it is empty.
+	// Failback says what happens when a preferred backend returns. Empty means FailbackNew.
 	Failback Failback
-	// ErrorPages go before those of the frontend, once a request has been given to this pool.
+	// ErrorPages take precedence over those of the frontend, once a request has been given to this pool.
 	ErrorPages map[int]ErrorPage
-	// SendProxy makes each connection to a backend begin with a header of the PROXY protocol of this version, 1
-	// or 2. Each connection then serves only one request or TCP connection, unless its client signs in on it by NTLM or
-	// Negotiate. 0: no header. Checks send one too, which names no client, unless they have a port of their own.
+	// SendProxy makes each connection to a backend begin with a header of the PROXY protocol of this version, 1 or 2; 0
+	// means no header. Each connection then serves only one request or TCP connection, unless its client authenticates
+	// on it by NTLM or Negotiate. Checks also send a header, which names no client, unless they use a port of their
+	// own.
 	SendProxy int
 	// Protocol is ProtocolHTTP1 (the default) or ProtocolHTTP2, which gRPC needs. Without TLS, HTTP/2 begins
 	// without asking the backend (prior knowledge).
@@ -495,7 +503,7 @@ func (c PoolConfig) withDefaults() (PoolConfig, error) {
 	if min(t.Connect, t.Server, t.Idle) < 0 {
 		bad("a timeout is negative: %+v", *t)
 	}
-	if c.SendProxy > 0 && c.Check.Port == 0 { // the server on another port may not want it
+	if c.SendProxy > 0 && c.Check.Port == 0 { // a server on a separate check port may not expect a PROXY header
 		c.Check.Preface = string(proxyproto.Append(nil, c.SendProxy, &proxyproto.Header{Local: true}))
 		c.Check.NameAddresses = c.SendProxy == 1
 	}

@@ -9,16 +9,19 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// corsPolicy is the route.CORS of an entry, as header lines. It is immutable.
+// corsPolicy is the route.CORS of one entry of FrontendConfig.Filters, prepared as header lines. It is immutable.
 type corsPolicy struct {
 	*route.CORS
-	actual, preflight *http1.Fields // for an allowed origin, without the lines that repeat a part of the request
+	// actual and preflight are the headers for an allowed origin, in a normal response and in the response to a
+	// preflight. The headers that echo a part of the request are added for each request.
+	actual, preflight *http1.Fields
 }
 
-// withoutCORS removes what would let a page read a response. Otherwise a backend could allow more than the list does.
+// withoutCORS removes the headers that let a page of another origin read a response. Otherwise a backend could allow
+// more origins than the configuration does.
 var withoutCORS, _ = http1.NewEdit(http1.Edit{Remove: []string{"Access-Control-Allow-Origin", "Access-Control-Allow-Credentials"}}, false)
 
-// newCORSPolicy needs a c that has been checked.
+// newCORSPolicy builds the header lines for c, which must have been validated.
 func newCORSPolicy(c *route.CORS) *corsPolicy {
 	var actual, preflight http1.Edit
 	set := func(e *http1.Edit, name string, values ...string) {

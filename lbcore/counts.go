@@ -12,19 +12,19 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// Several proxies can keep their limits by source together, and a new one can go on where another has ended. The caller
-// carries the counts between them, a few times a second; no request waits for that.
+// Several proxies can enforce their per-source limits jointly, and a new proxy can continue with the counts of one that
+// has ended. The caller carries the counts between the proxies, a few times a second; no request waits for that.
 
-// SourceCount is a number about one source under one limit.
+// SourceCount is the usage of one limit by one source, in the form that proxies exchange.
 type SourceCount struct {
-	// Limit is the same in all proxies for a limit with the same names of frontend and rule or filter, the same rate, and
-	// the same SourceLimits.Prefix6. It stays so in later versions.
+	// Limit identifies the limit. It is equal in all proxies in which the limit has the same frontend name, rule or
+	// filter name, rate and SourceLimits.Prefix6. Later versions will compute the same value.
 	Limit  uint64
-	Source [16]byte // its first address, in the form of netip.Addr.As16; or the digest of a key
-	Value  int64    // each method says what it means
+	Source [16]byte // the first address of the source's network, as by netip.Addr.As16; or the digest of a key
+	Value  int64    // the meaning depends on the method that returns or takes the count
 }
 
-// maxEarlyCounts limits the counts that are kept for a proxy's first frontends.
+// maxEarlyCounts bounds the counts that LowerBuckets keeps until the first SetFrontends.
 const maxEarlyCounts = 1 << 17
 
 // sharedLimit is one limit by source.
@@ -32,15 +32,16 @@ type sharedLimit struct {
 	f       *frontend
 	buckets *limit.Buckets
 	prefix6 int        // 128 for digests, all of whose bits count
-	of      uint32     // in the keys of its table
-	rate    limit.Rate // off: it limits connections
+	of      uint32     // the limit.Key.Of of this limit's entries
+	rate    limit.Rate // not On for a limit on open connections
 }
 
-// sharedLimits finds limits by SourceCount.Limit and back. Proxy.mu guards it.
+// sharedLimits maps each SourceCount.Limit to its limit, and each rate limit back to that ID. Proxy.mu guards it.
 type sharedLimits struct {
 	byID  map[uint64]sharedLimit
 	rates map[*limit.Buckets]map[uint32]uint64 // the IDs by Key.Of
-	// early is what LowerBuckets was told before the first SetFrontends: when each bucket is full, by a count without a value.
+	// early has what LowerBuckets was told before the first SetFrontends: the time at which each bucket will be full.
+	// The Value of each key is 0.
 	early map[SourceCount]time.Duration
 }
 
@@ -55,7 +56,7 @@ func limitID(frontend, kind, name string, prefix6 int, r *route.Rate) uint64 {
 
 // indexLimits lists the limits of newly configured frontends, before they get connections. The caller holds p.mu.
 func (p *Proxy) indexLimits(frontends map[string]*frontend) {
-	if len(frontends) == 0 { // the proxy drains, and its last requests count as well
+	if len(frontends) == 0 { // the proxy is draining; keep the old limits, since its last requests count too
 		return
 	}
 	s, early := &p.limits, p.limits.early
@@ -112,8 +113,9 @@ func (p *Proxy) SourceLimitIDs() (ids []uint64) {
 	return ids
 }
 
-// CollectSpent returns what the sources have taken from their buckets since the last call, each as the nanoseconds that
-// it takes to come back. Of more than most, those with the lowest values are lost.
+// CollectSpent returns the tokens that the sources have taken from their buckets since the last call. Each Value is the
+// nanoseconds that the bucket needs to regain those tokens. The parameter most bounds the number of counts; the lowest
+// values beyond it are lost.
 func (p *Proxy) CollectSpent(most int) []SourceCount {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -128,8 +130,9 @@ func (p *Proxy) CollectSpent(most int) []SourceCount {
 	return top.cut()
 }
 
-// CollectBuckets returns the buckets that are not full, each with the nanoseconds until it is; of more than most, the
-// emptiest. CollectSpent does not report again what these contain.
+// CollectBuckets returns the buckets that are not full. Each Value is the nanoseconds until the bucket is full. The
+// parameter most bounds the number of counts, and the emptiest buckets are preferred. CollectSpent does not report the
+// tokens again that these counts include.
 func (p *Proxy) CollectBuckets(most int) []SourceCount {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -144,8 +147,9 @@ func (p *Proxy) CollectBuckets(most int) []SourceCount {
 	return top.cut()
 }
 
-// LowerBuckets empties buckets so far that each takes at least the given nanoseconds to fill, besides what has not been
-// collected from it yet. Limits that this proxy does not have are ignored, except before the first SetFrontends.
+// LowerBuckets takes tokens from each given bucket until it needs at least Value nanoseconds to fill, plus the time for
+// the tokens that were spent here and have not been collected yet. Counts for limits that this proxy does not have are
+// ignored. But counts that come before the first SetFrontends are kept, and applied then.
 func (p *Proxy) LowerBuckets(counts []SourceCount) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -169,7 +173,8 @@ func (s *sharedLimits) lower(c SourceCount, full, now time.Duration) {
 	}
 }
 
-// CollectOpen returns how many connections the sources have under a SourceLimits.MaxConn; of more than most, the highest.
+// CollectOpen returns the number of open connections of each source that a SourceLimits.MaxConn applies to. The
+// parameter most bounds the number of counts, and the highest values are preferred.
 func (p *Proxy) CollectOpen(most int) []SourceCount {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -208,8 +213,8 @@ func (p *Proxy) SetOpenElsewhere(counts []SourceCount) {
 	}
 }
 
-// topCounts collects counts, and keeps the highest of each limit. It sorts only when they are taken or there are far too
-// many, since a table is locked meanwhile.
+// topCounts collects counts, and keeps the highest of each limit. A table of buckets or connections is locked during
+// add, so the counts are sorted only at the end, or when there are far too many.
 type topCounts struct {
 	most int
 	all  []SourceCount

@@ -7,23 +7,25 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
-// Written is not delivered. The kernel takes megabytes, and asks for more only when a third of them has gone, which takes
-// minutes on a slow line. So a timer that waits for a client goes by what the client has acknowledged. No event reports
-// that, so the timer asks the kernel now and then. A client that keeps nobody waiting costs no system call.
+// Bytes that were written to a socket have not necessarily reached the client. The kernel buffers megabytes, and
+// reports the socket as writable only when a third of them has gone, which takes minutes on a slow line. So timeouts
+// measure a client's progress by the bytes that it has acknowledged. No event reports acknowledgements, so a timer asks
+// the kernel now and then. This costs no system call unless the proxy is waiting for the client.
 
 const (
-	// checksPerTimeout is how often the kernel is asked within the time that a client has.
+	// checksPerTimeout is how often the kernel is asked during one client timeout.
 	checksPerTimeout = 16
 	// never is later than any deadline.
 	never = time.Duration(math.MaxInt64)
 )
 
-// delivery follows the bytes that were written before a wait began. Later ones do not count, since they belong to other
-// streams. Each write resets it to the zero value.
+// delivery tracks how many of the bytes that were written before a wait began have been acknowledged. Later bytes on
+// the connection do not count, since they belong to other HTTP/2 streams. Each write by its owner resets it to the zero
+// value.
 type delivery struct {
 	checkAt    time.Duration
 	checked    bool
-	acked, end int64 // positions among all bytes of the connection
+	acked, end int64 // offsets in the connection's byte stream: acknowledged so far, and the end of the tracked bytes
 }
 
 // nextCheck returns when to call check.
@@ -37,7 +39,7 @@ func (d *delivery) nextCheck(now, timeout time.Duration) time.Duration {
 	return d.checkAt
 }
 
-// check returns how many of the bytes the connection c has delivered since the last check.
+// check returns how many of the tracked bytes the client c has acknowledged since the last check.
 func (d *delivery) check(c *client) int {
 	q := loop.SendQueueOf(int(c.fd))
 	d.checkAt = 0
@@ -49,7 +51,7 @@ func (d *delivery) check(c *client) int {
 	return int(d.acked - before)
 }
 
-// unwritten returns how many bytes the connection's TLS and HTTP/2 hold for the kernel.
+// unwritten returns how many bytes the connection's TLS and HTTP/2 layers have not yet written to the socket.
 func (c *client) unwritten() (n int) {
 	if s := c.via.tls; s != nil {
 		n += len(s.ciphertext) - s.written
@@ -71,13 +73,15 @@ func (x *exchange) clientKeepsUp() bool {
 	return x.clientRate.lag < timeout
 }
 
-// A reprieve takes over the timer of a connection that is due to end, while its client still receives. A socket that
-// is closed too early responds to the client's next bytes with a reset, which destroys all that is under way.
+// A reprieve postpones the timeout of a connection while its client is still receiving data, and takes over the
+// connection's timer for that. If the socket were closed too early, the kernel would answer the client's next bytes
+// with a reset, which destroys all undelivered data.
 type reprieve struct {
 	c       *client
 	timeout time.Duration // how far the client may fall behind minRate
 	minRate int
-	// then is the time that begins anew when all is delivered. If it is 0, the reprieve lasts for as long as bytes move.
+	// then is the timeout that starts once all bytes are delivered. If it is 0, the reprieve lasts for as long as bytes
+	// move.
 	then time.Duration
 
 	moved int64
@@ -138,35 +142,37 @@ func (r *reprieve) Expired() {
 	}
 }
 
-// A pendingReset takes over the timer of a connection in phaseCut.
+// A pendingReset ends a connection in phaseCut once the written bytes are delivered, or the client has stalled. It
+// takes over the connection's timer.
 type pendingReset struct {
 	c       *client
 	since   time.Duration
-	timeout time.Duration // how long the client may take nothing
-	inOrder bool          // a client that takes all needs no reset
+	timeout time.Duration // how long the client may go without acknowledging any bytes
+	inOrder bool          // close without a reset if the client receives all bytes
 }
 
 const (
-	// These bound the time between two looks at such a connection.
+	// minResetCheck and maxResetCheck bound the time between two looks at the send queue of a connection in phaseCut.
 	minResetCheck = 10 * time.Millisecond
 	maxResetCheck = time.Second
-	// Its client may still send some pings while it reads. If it sends more than cutKiB, or has taken nothing for cutStall,
-	// it must learn at once that nobody gets its bytes. Nor does a drain wait longer than cutStall for a client that takes nothing.
+	// A client in phaseCut may still send some pings while it reads. But if it sends more than cutKiB, or sends after
+	// it has acknowledged nothing for cutStall, it gets the reset at once, to learn that nobody reads its bytes. During
+	// a drain, cutStall also bounds the wait for a client that acknowledges nothing.
 	cutKiB   = 16
 	cutStall = 3 * time.Second
 )
 
-// resetAfterDelivery tells the client that its stream was cut. A reset destroys what the kernel still holds for the client,
-// so it waits for as long as the client takes that.
+// resetAfterDelivery tells the client by a reset that its stream was cut. A reset destroys the bytes that the kernel
+// still holds for the client, so it is delayed for as long as the client keeps receiving them.
 func (c *client) resetAfterDelivery(timeout time.Duration) {
 	c.dropExchange()
 	c.phase = phaseCut
-	c.w.ResetLater(int(c.fd)) // whatever closes it from now on
+	c.w.ResetLater(int(c.fd)) // from now on, any close of the socket sends a reset
 	(&pendingReset{c: c, since: c.w.Now(), timeout: timeout}).Expired()
 }
 
-// closeAfterDelivery ends a connection whose client can tell by itself that its response was cut. It resets one that takes
-// nothing, since the kernel would otherwise go on sending for minutes, and hold up a drain.
+// closeAfterDelivery ends a connection whose client can tell from the framing that its response was cut. A client that
+// stops receiving gets a reset, since the kernel would otherwise go on sending for minutes, and hold up a drain.
 func (c *client) closeAfterDelivery(timeout time.Duration) {
 	c.dropExchange()
 	c.phase = phaseCut

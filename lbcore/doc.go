@@ -12,11 +12,13 @@
 //	err = proxy.SetFrontends([]lbcore.FrontendConfig{{Name: "http", NetListeners: []net.Listener{listener}, Pool: "web"}})
 //	err = proxy.Run(ctx) // until ctx ends
 //
-// Each of the three setters takes the whole set, at any time and from any goroutine. What stays keeps its state, and
-// what is left out first finishes its requests. A backend gets requests after its first good health check.
+// Each of the three setters replaces the whole set, and may be called at any time and from any goroutine. A pool,
+// backend or frontend that stays in the set keeps its state. One that is left out first finishes its requests. A
+// backend gets requests after its first good health check.
 //
-// A zero field means its default. But an empty [PoolConfig] neither waits for an app that restarts nor limits its
-// retries by a budget, as the tandem command does. PoolConfig names that command's defaults.
+// A zero field means its default. The defaults of [PoolConfig] differ from those of the tandem command: requests do not
+// wait for an app that restarts, and no budget limits the retries. The documentation of PoolConfig names the values
+// that the command uses.
 //
 // Ending ctx cuts the open connections. To stop without loss, first call [Proxy.Drain], and wait until the total of
 // [Proxy.Connections] is 0 or your deadline has passed.
@@ -80,8 +82,8 @@
 // # Details of the protocols
 //
 //   - Expect: 100-continue is forwarded to the backend, and its interim responses (every 1xx except 101) to the
-//     client: only the backend knows whether it wants the body. If a backend never answers it, it gets the body
-//     when the client sends that anyway (RFC 9110, 10.1.1).
+//     client: only the backend knows whether it wants the body. A backend that ignores Expect gets the body
+//     when the client stops waiting and sends it anyway (RFC 9110, 10.1.1).
 //   - A backend is suspected quickly, and declared down slowly. A backend that is down gets no new
 //     requests, but keeps those that it has acknowledged for as long as its host lives.
 //   - Upgrade is forwarded, but never to HTTP/2 (h2c): requests inside it would bypass every rule. A tunnel
@@ -91,8 +93,8 @@
 //     [FrontendTimeouts].HalfClose. After that, its request counts as aborted, and the backend's connection is
 //     closed. A reset aborts at once.
 //   - A client or backend may end its TLS connection without close_notify. In a tunnel, or if the framing shows
-//     that the message is whole, this is an orderly end. A body that ends with the backend's connection counts
-//     as cut off then (RFC 9112, 9.8).
+//     that the message is whole, this is an orderly end. But if only the end of the backend's connection marks
+//     the end of a body, that body counts as cut off (RFC 9112, 9.8).
 //   - Trailers of a response are passed on, and those of a request to a backend that speaks HTTP/2. They are dropped
 //     if the client speaks HTTP/1.0, or if it speaks HTTP/1.1 and the response has a Content-Length. A body that ends
 //     with the backend's connection is framed as chunked for HTTP/1.1 clients.
@@ -103,8 +105,9 @@ package lbcore
 // Each loop is one locked thread with its own epoll, listeners, sockets, buffers, timers and counters. A stalled
 // connection holds at most 72 KiB per direction, and 64 KiB of requests sent ahead. Bodies with a length are spliced.
 //
-// TLS is crypto/tls, which runs on the loops. Only a handshake runs in a goroutine. On the inside, an HTTP/2 stream is an
-// HTTP/1.1 connection with one request (internal/h2), and an HTTP/3 connection is one of HTTP/2 (internal/h3).
+// TLS is crypto/tls, which runs on the loops. Only a handshake runs in a goroutine. Internally, each HTTP/2 stream is
+// translated into an HTTP/1.1 connection with one request (internal/h2), and each HTTP/3 connection into an HTTP/2
+// connection (internal/h3).
 //
 // Ownership
 //

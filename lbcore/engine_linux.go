@@ -21,19 +21,19 @@ import (
 // engine is the loops and their listeners.
 type engine struct {
 	workers       []*worker
-	maxConns      int                                // of all loops together; 0: no bound
+	maxConns      int                                // Config.TotalMaxConns; 0: no bound
 	listeners     map[int]*listener                  // by descriptor; guarded by Proxy.mu
-	listening     atomic.Pointer[[]frontendListener] // the same, for the loops
+	listening     atomic.Pointer[[]frontendListener] // a copy of listeners that the loops can read without a lock
 	acceptStopped atomic.Bool                        // another process serves the listeners
 	nextLoop      atomic.Uint64                      // which loop gets the next connection of HTTP/3
 	http3         http3Servers                       // guarded by Proxy.mu
-	arriving      atomic.Int64                       // clients of HTTP/3 that no loop has yet
+	arriving      atomic.Int64                       // HTTP/3 connections that have not been handed to a loop yet
 	memory        governor
 	piped         atomic.Int64 // bytes that the pipes of all loops can hold
-	busyRelays    atomic.Int64 // of all loops: see readAhead.endTurn
-	spooled       atomic.Int64 // the sum of their spools
-	laggingRelays atomic.Int64 // of all loops; see lagging
-	clock         *loop.Clock  // of all loops
+	busyRelays    atomic.Int64 // relays, on all loops, that wait or move data in bulk: see readAhead.endTurn
+	spooled       atomic.Int64 // the sum of readAhead.spool over the busy relays
+	laggingRelays atomic.Int64 // relays, on all loops, whose clients are behind: see lagging
+	clock         *loop.Clock  // shared by all loops
 }
 
 // now is the workers' time, for other goroutines.
@@ -210,7 +210,7 @@ func (e *engine) goAway() {
 	}
 }
 
-// keptStructs is how many unused exchanges, and streams, a loop keeps.
+// keptStructs is how many unused exchange structs, and how many unused stream structs, a loop keeps for reuse.
 const keptStructs = 1024
 
 // worker is one loop with everything that belongs to it. Everything below runs on its thread.
@@ -222,33 +222,33 @@ type worker struct {
 	maxConns int
 
 	conns     int
-	full      bool // accepting is paused: maxconn is reached
-	stopped   bool // accepting is paused: it was asked for
+	full      bool // accepting is paused by a limit on connections, memory or descriptors
+	stopped   bool // accepting is paused by Proxy.StopAccepting
 	listeners []*listener
 	pause     loop.Timer
 
-	draining                 *atomic.Pointer[[]netip.Addr] // the proxy's
-	usualKeepalives          map[*client]loop.Keepalive    // what the clients that drain had before
-	probing                  [drainProbes + 1]probing      // by kind
+	draining                 *atomic.Pointer[[]netip.Addr] // the Proxy's draining addresses; nil: none, empty: all
+	usualKeepalives          map[*client]loop.Keepalive    // the settings to restore after a drain or a probe
+	probing                  [drainProbes + 1]probing      // indexed by probeKind
 	idle                     idleWatch
 	lagging                  lagging      // relays whose clients are behind
 	total, inFlight, tunnels atomic.Int64 // client connections: see ConnCounts
 
 	rbuf, wbuf []byte
-	buffers    [len(bufferSizes)][][]byte // not in use
+	buffers    [len(bufferSizes)][][]byte // free buffers, by size
 	exchanges  []*exchange
-	streams    []*streamClient // not in use
+	streams    []*streamClient // free streams, for reuse
 	pipes      []*loop.Pipe    // all pipes
 	freePipes  []*loop.Pipe    // unused pipes
 	scratch    []*Backend
 
-	queues      map[queueKey]*queue // requests that wait for a free place
+	queues      map[queueKey]*queue // requests that wait because all backends are at their MaxConn
 	paused      int                 // requests in a retryPause
-	wakePosted  atomic.Bool         // serveQueues is posted
-	serveQueues func()              // serveWaiting, made once
+	wakePosted  atomic.Bool         // a call of serveQueues is posted and has not run yet
+	serveQueues func()              // the method value w.serveWaiting, stored so that posting it does not allocate
 
 	tlsOut            []byte // encrypted by TLS, to be sent
-	handshakes        int    // under way with clients
+	handshakes        int    // the number of TLS handshakes under way with clients
 	maxHandshakes     int
 	handshakeQueue    []*client      // clients that wait for their handshake to begin
 	handshakeGroup    sync.WaitGroup // goroutines of handshakes, including those with backends
@@ -256,19 +256,19 @@ type worker struct {
 	handshakesStopped bool // no more handshakes begin
 	sessions          map[*h2session]struct{}
 
-	histories map[*client]budget.History // as of the last sweep; nil while there are none
+	histories map[*client]budget.History // the clients' progress at the last memory sweep; nil if there is none to remember
 
-	sink     *logSink // the proxy's
+	sink     *logSink // shared by all loops
 	access   logState
-	untraced int    // requests since the last one that was recorded
+	untraced int    // requests since the last one that was sampled for tracing
 	host     string // this machine's name
 
-	tickets    uint64            // the id of the latest one
+	tickets    uint64            // the id of the latest ticket for a suspended request
 	passwords  *password.Checker // shared by all loops
 	decoded    []byte            // scratch for credentials
 	encoders   compress.Encoders
-	localReply http1.LocalReply // the latest response of our own
-	lines      []byte           // that a response's head gains
+	localReply http1.LocalReply // the latest response that the proxy has made itself
+	lines      []byte           // scratch for the header lines that filters add to a response
 
 	routing route.Scratch
 	changes http1.Fields // see exchange.requestChanges

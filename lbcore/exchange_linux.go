@@ -12,13 +12,14 @@ type exchange struct {
 	w *worker
 	c *client
 
-	// Kept for the next request on the connection: bytes that were read and not used yet, and memory.
+	// These fields are kept for the next request on the connection. in has the bytes that were read and not used yet;
+	// the others are kept to reuse their memory.
 	in      []byte
 	req     http1.Request
 	resp    http1.Response
 	upgrade []byte // the protocols that the request asks for
 
-	corsChanges *http1.Fields // of the response; valid if cors.policy is set
+	corsChanges *http1.Fields // the CORS changes to the response's headers; valid if cors.policy is set
 
 	requestState
 }
@@ -28,25 +29,25 @@ type requestState struct {
 	view          *frontendView
 	targetPool    *Pool         // the pool that serves it; nil: there is none
 	responseEdits *http1.Fields // fields to set on its final response
-	rule          *ruleAction   // of the rule that it matches; nil: none
+	rule          *ruleAction   // the action of the rule that the request matches; nil if it matches none
 
 	filters    *filterChain
 	nextFilter int    // index in filters.request
-	suspended  uint64 // the id of its ticket; 0: it is not suspended
-	headLen    int    // of the head in exchange.in, while it is suspended
-	target     []byte // the target for the backend; empty: the client's
+	suspended  uint64 // the id of the ticket with which a filter has suspended the request; 0: not suspended
+	headLen    int    // the length of the head in exchange.in, while the request is suspended
+	target     []byte // the rewritten request target; empty: the backend gets the client's target
 	filterState
 
 	// From the client.
 	pipelined  bool          // exchange.in holds the beginning of the next request
 	raw        bool          // not HTTP: the connection becomes a tunnel (ModeTCP)
 	headDoneAt time.Duration // when its head was complete; 0 if it was refused
-	source     netip.Addr    // invalid if no limit needs it
+	source     netip.Addr    // the client's address, also behind a trusted proxy; invalid if no limit needs it
 
 	// Facts about the request that are still needed when its head's bytes are gone.
 	effect                   effect
 	headOnly, wantsKeepAlive bool
-	schemeNamed, namedHTTPS  bool // by a trusted proxy: see readScheme
+	schemeNamed, namedHTTPS  bool // a trusted proxy has named the scheme, and it is https: see readScheme
 	minor                    int
 
 	// To the backend. While replayable is true, toBackend.out has everything that was taken from the client so
@@ -59,23 +60,23 @@ type requestState struct {
 
 	attempt
 	retryState
-	queued       queueEntry  // for a free place on a backend
+	queued       queueEntry  // its entry in the pool's queue, while all backends are at their MaxConn
 	pause        *retryPause // nil unless it waits for its next retry
 	signInPaused bool        // it has waited for a sign-in service that restarts
-	hedgedConn   *upstream   // another connection that is being made for it: see hedge
-	connAuth     bool        // it signs its user in on the connection: see upstream.makePrivate
+	hedgedConn   *upstream   // the earlier of two racing connection attempts: see hedge
+	connAuth     bool        // it authenticates the whole connection (NTLM, Negotiate): see upstream.makePrivate
 
 	// From the backend.
-	partialHead     []byte // part of a response's head
+	partialHead     []byte // the bytes so far of a response head that is still incomplete
 	interim         int    // 1xx responses so far
 	gotResponseByte bool   // a byte of a response came
 	responseStarted bool   // the head of the final response was passed on
 
 	// To the client.
 	toClient          relay
-	keepAlive         bool          // the client's connection stays open after this
-	clientRate        rateMeter     // of the client
-	delivery          delivery      // to the client, while it is waited for
+	keepAlive         bool          // the client's connection stays open after this response
+	clientRate        rateMeter     // how far the client lags behind the minimum rate
+	delivery          delivery      // what the client has acknowledged while the exchange waits for it
 	lastActivity      time.Duration // when the client last sent or took something
 	halfCloseDeadline time.Duration // when a client that closed its sending side is given up
 	leftInQueue       bool          // the client had closed its side while the request was queued
@@ -133,7 +134,8 @@ func (x *exchange) pump() bool {
 	return more
 }
 
-// acknowledge lets a peer without TCP_NODELAY send the rest of its message at once. For streams, their connection does that.
+// acknowledge sends TCP acknowledgements at once, so that a peer without TCP_NODELAY does not hold back the rest of its
+// message. For an HTTP/2 stream, its connection takes care of that.
 func (x *exchange) acknowledge() {
 	if c := x.c; !x.toBackend.done && c.via.stream == nil {
 		x.w.Acknowledge(int(c.fd))
@@ -143,12 +145,12 @@ func (x *exchange) acknowledge() {
 	}
 }
 
-// clientPending and upstreamPending say that something waits for the client, or for the
-// backend.
+// clientPending reports whether bytes wait to be written to the client.
 func (x *exchange) clientPending() bool {
 	return x.toClient.pending() || x.c.tlsPending()
 }
 
+// upstreamPending reports whether bytes wait to be written to the backend.
 func (x *exchange) upstreamPending() bool {
 	return x.toBackend.pending() || x.up.tlsPending()
 }
@@ -168,12 +170,12 @@ func (x *exchange) flush() bool {
 	return x.toClient.advance(x.w, x.c.write(x.toClient.unwritten(), x.toClient.done && !x.keepAlive))
 }
 
-// arm sets the timers for whatever the exchange waits for now, and acknowledges what has come of it.
+// arm sets the timers for whatever the exchange waits for now. It also acknowledges the bytes received so far.
 func (x *exchange) arm() {
 	x.acknowledge()
 	c, u, now := x.c, x.up, x.w.Now()
-	open := x.grpc && !x.toBackend.done // either side may speak next
-	forClient := x.clientPending() || !open && u != nil && !u.connecting && !x.toBackend.done && !x.upstreamWriteClosed && !x.upstreamPending()
+	open := x.grpc && !x.toBackend.done // in an open gRPC call, either side may send next
+	forClient := x.clientPending() || !open && x.waitsForRequestBody()
 	timeout, minRate := x.clientLimits()
 	x.clientRate.advance(now, forClient, minRate)
 	switch {
@@ -202,6 +204,13 @@ func (x *exchange) arm() {
 	}
 }
 
+// waitsForRequestBody reports whether the backend is ready for more of the request's body, which the client has yet
+// to send.
+func (x *exchange) waitsForRequestBody() bool {
+	connected := x.up != nil && !x.up.connecting
+	return connected && !x.toBackend.done && !x.upstreamWriteClosed && !x.upstreamPending()
+}
+
 // armHalfClose bounds the wait of a client that has closed its sending side, and may have left.
 func (x *exchange) armHalfClose() {
 	if x.halfCloseDeadline == 0 {
@@ -209,7 +218,9 @@ func (x *exchange) armHalfClose() {
 	}
 	x.leftInQueue = x.leftInQueue || x.queued.queue != nil
 	x.deferInQueue()
-	if x.leftInQueue && x.outlivesClient() { // it keeps its place until the app is done, or the next one would exceed maxconn
+	if x.leftInQueue && x.outlivesClient() {
+		// The request is not timed out. If it gave up its place while the app still works on it, the next request
+		// would exceed the backend's MaxConn.
 		x.w.Wheel.Stop(&x.c.timer)
 	} else {
 		x.w.Wheel.Set(&x.c.timer, x.c, x.halfCloseDeadline)
@@ -273,7 +284,7 @@ func (x *exchange) countLatency() {
 	}
 }
 
-// end is called when the kernel has the whole response.
+// end finishes the exchange, once the whole response has been written to the client's socket.
 func (x *exchange) end() {
 	c := x.c
 	x.countLatency()

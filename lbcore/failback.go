@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// Failback says what happens when a backend returns that comes before the one in use.
+// Failback says what happens when a backend comes back up that is preferred to the backend in use.
 type Failback string
 
 // With FailbackAll and FailbackNever one backend at a time has all connections: the selected one. It is chosen in the
 // order of Pool.Set, backups last. Both imply PoolConfig.CloseOnDown.
 const (
-	FailbackNew   Failback = "new"   // it gets the new connections (the default)
-	FailbackAll   Failback = "all"   // it is selected at once
+	FailbackNew   Failback = "new"   // the returning backend gets the new connections (the default)
+	FailbackAll   Failback = "all"   // the returning backend is selected at once
 	FailbackNever Failback = "never" // the selected backend stays until it fails
 )
 
@@ -20,15 +20,16 @@ func (f Failback) single() bool { return f == FailbackAll || f == FailbackNever 
 
 // PeerView is what other proxies know of a pool with CloseOnDown.
 type PeerView struct {
-	// Up has the IDs of the backends that pass the checks of a balancer that could take over. If one of them is silent
-	// here, the fault may be this host's. So it keeps its connections, and stays selected.
+	// Up has the IDs of the backends that pass the checks of a balancer that could take over. If such a backend does
+	// not answer this proxy, the fault may be this host's. So the backend keeps its connections, and stays selected.
 	Up []string
-	// Present is the ID of the selected backend: see Failback. Without Follow it counts only for a pool that has none yet.
+	// Present is the ID of the backend that the other proxies have selected: see Failback. Unless Follow is set, it is
+	// used only while this pool has not selected a backend itself.
 	Present string
 	Follow  bool // another proxy selects the backend
 
-	// UpAt and PresentAt have the addresses or sockets of these backends, where they are known. They find a server that has
-	// another ID here.
+	// UpAt and PresentAt have the addresses or sockets of the backends in Up and Present, where they are known. They
+	// identify a server that has another ID in this proxy.
 	UpAt      []string `json:",omitempty"`
 	PresentAt string   `json:",omitempty"`
 }
@@ -49,12 +50,13 @@ func (p *Pool) SetPeerView(v PeerView) {
 type candidate struct {
 	id        string
 	usable    bool // up, and not draining
-	undecided bool // not checked yet, or silent only here
+	undecided bool // not checked yet, or silent here but up at another balancer
 	name      candidateName
 }
 
-// candidateName is equal for the addresses of one host name. None of them is preferred to another, so a name that gains an
-// address does not move the connections. It is the zero value for a backend without a name.
+// candidateName is equal for backends whose addresses come from the same host name. None of these backends is preferred
+// to another, so the connections do not move when the name gains an address. A backend without a host name has the zero
+// value.
 type candidateName struct {
 	host   string
 	port   uint16
@@ -68,8 +70,9 @@ func (b *Backend) candidateName() candidateName {
 	return candidateName{b.host, b.addr.Port(), b.backup.Load()}
 }
 
-// choosePresent returns the ID of the backend that is to have all connections. all is in the order of preference. It is
-// pure. While no backend is usable, the choice stays as it is.
+// choosePresent returns the ID of the backend that is to have all connections. It is a pure function. present is the
+// current choice, and all has the candidates in the order of preference. While no backend is usable, the choice stays
+// as it is.
 func choosePresent(f Failback, present string, peers PeerView, all []candidate) string {
 	if peers.Follow && peers.Present != "" {
 		return peers.Present
@@ -94,8 +97,9 @@ func choosePresent(f Failback, present string, peers PeerView, all []candidate) 
 	return present
 }
 
-// spared reports whether b is down, but without a refusal of its own, and up at another balancer. It is derived from
-// st, so that no snapshot has a backend that is down and not yet spared.
+// spared reports whether b keeps its connections although it is down: it has given no bad answer, and another balancer
+// sees it up. The result is computed from st and not stored, so that no snapshot can show such a backend as down but
+// not yet spared.
 func (b *Backend) spared(st *healthStatus) bool {
 	return !st.up && !st.refused && b.upElsewhere.Load()
 }
@@ -107,7 +111,8 @@ func (p *Pool) markUpElsewhere() {
 	}
 }
 
-// presentTiers updates the present backend, and returns tiers in which no other gets requests. p.mu is held.
+// presentTiers updates the selected backend (p.present), and returns tiers in which only that backend gets requests.
+// p.mu is held.
 func (p *Pool) presentTiers(t tiers) tiers {
 	var all []candidate
 	for _, backups := range []bool{false, true} {
@@ -139,7 +144,8 @@ func (p *Pool) presentTiers(t tiers) tiers {
 	return t
 }
 
-// closeLost closes the connections of backends that have just ceased to be the right ones. p.mu is held.
+// closeLost closes the connections of the backends that have just gone down in a pool with CloseOnDown, or have just
+// been replaced as the selected backend. p.mu is held.
 func (p *Pool) closeLost() {
 	for _, b := range p.backends {
 		st := b.status.Load()
@@ -152,8 +158,8 @@ func (p *Pool) closeLost() {
 	p.closeLingering()
 }
 
-// replaced reports whether another server than this one has all connections. Most pools have no present server, so the
-// address is formatted only if there is one. p.mu is held.
+// replaced reports whether the pool has selected a server other than the one at address. Most pools select no server,
+// so address is a function, which is called only when needed. p.mu is held.
 func (p *Pool) replaced(address func() string) bool {
 	return p.present.id != "" && address() != p.present.at
 }

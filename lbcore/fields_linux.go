@@ -8,12 +8,14 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// This file has the request's headers as conditions, placeholders, limits and hashes see them: those of a sign-in service
-// have its values, or none.
+// This file presents the request's headers to conditions, placeholders, limits and hashes. A header that a sign-in
+// service (route.ForwardAuth) may set has only the values from that service, or is absent. The client's own lines of
+// such a header are ignored, since they could be forged.
 
 func (x *exchange) hasSignIn() bool { return x.view.table != nil && x.view.table.signIns != 0 }
 
-// setBySignIn reports whether the client's lines of that name do not count. The frontend must have filters.
+// setBySignIn reports whether a sign-in service controls the named header, so that the client's own lines of it are
+// ignored. The frontend must have filters.
 func (x *exchange) setBySignIn(name []byte) bool {
 	for e := range x.view.table.each(x.signedIn) {
 		if e.signIn.sets(name) {
@@ -23,7 +25,7 @@ func (x *exchange) setBySignIn(name []byte) bool {
 	return x.view.table.signInHeaders.Contains(name)
 }
 
-// eachField calls f with each header line that counts.
+// eachField calls f with each header line of the request. Lines from sign-in services replace those of the client.
 func (x *exchange) eachField(f func(name, value []byte)) {
 	signIn := x.hasSignIn()
 	for i := range x.req.NumFields() {
@@ -38,7 +40,8 @@ func (x *exchange) eachField(f func(name, value []byte)) {
 	}
 }
 
-// eachHeaderValue calls f with the values of a header, in any spelling.
+// eachHeaderValue calls f with each value of a header, including spellings of its name that an app may take for the
+// same header: see route.SameVariable.
 func (x *exchange) eachHeaderValue(header string, f func(value []byte)) {
 	x.eachField(func(name, value []byte) {
 		if route.SameVariable(name, header) {
@@ -47,7 +50,8 @@ func (x *exchange) eachHeaderValue(header string, f func(value []byte)) {
 	})
 }
 
-// conditionFields returns the lines that count, and the items of the services' lists.
+// conditionFields returns the headers that conditions see. These are the lines of eachField, and a further line for
+// each item of a comma-separated list from a sign-in service.
 func (x *exchange) conditionFields() route.Fields {
 	if x.hasSignIn() {
 		return signedInFields{x}
@@ -60,7 +64,7 @@ type signedInFields struct{ x *exchange }
 // NumFields implements route.Fields.
 func (f signedInFields) NumFields() int { return f.x.req.NumFields() + len(f.x.signInFields) }
 
-// Field implements route.Fields. A line that does not count has no name.
+// Field implements route.Fields. It returns a nil name for a line of the client that must be ignored.
 func (f signedInFields) Field(i int) (name, value []byte) {
 	if n := f.x.req.NumFields(); i >= n {
 		return f.x.signInFields[i-n].name, f.x.signInFields[i-n].value
@@ -109,8 +113,8 @@ func (x *exchange) scheme() []byte {
 	return protoHTTP
 }
 
-// clientPort returns the port of the client's URL. If a trusted proxy has named the scheme, that is the port of the
-// host that the backend is told, or else the scheme's.
+// clientPort returns the port in the URL that the client has used. If a trusted proxy has named the scheme, the port
+// comes from the host name that the backend will see, or else is the scheme's default port.
 func (x *exchange) clientPort() []byte {
 	own := x.c.via.port
 	if !x.schemeNamed {

@@ -7,7 +7,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// newAttachFilter adds the entries that a rule names (route.Rule.Filters) to those that fit.
+// newAttachFilter applies the entries of FrontendConfig.Filters that the rule names in route.Rule.Filters, by adding
+// them to x.fitting.
 func newAttachFilter(v *frontendView, rule *ruleAction) filter {
 	if rule == nil || len(rule.Filters) == 0 {
 		return nil
@@ -22,7 +23,8 @@ func newAttachFilter(v *frontendView, rule *ruleAction) filter {
 	})
 }
 
-// attached returns the entries with these names. ok is false if one is missing, and with it its protection.
+// attached returns the set of the entries of FrontendConfig.Filters with these names. ok is false if an entry is
+// missing. The request must then be refused, since it would lack that entry's protection.
 func (v *frontendView) attached(names []string) (set uint64, ok bool) {
 	for _, name := range names {
 		i := slices.IndexFunc(v.cfg.Filters, func(f route.Filter) bool { return f.Name == name })
@@ -34,7 +36,8 @@ func (v *frontendView) attached(names []string) (set uint64, ok bool) {
 	return set, true
 }
 
-// newURLRedirect applies route.Rule.URLRedirects. It comes before passwords, so that none is asked for in plain text.
+// newURLRedirect applies route.Rule.URLRedirects. It runs before the password filters, so that a client is redirected
+// to HTTPS before it is asked for a password.
 func newURLRedirect(_ *frontendView, rule *ruleAction) filter {
 	if rule == nil || len(rule.URLRedirects) == 0 {
 		return nil

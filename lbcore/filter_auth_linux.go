@@ -9,14 +9,15 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/password"
 )
 
-// newPasswordChecker returns the checker that all loops share. It gets a quarter of the processors, and at most
-// four, since a comparison may need much memory.
+// newPasswordChecker returns the checker that all loops share. It gets a quarter of the processors, and at most four,
+// since hashing a password may need much memory.
 func newPasswordChecker() *password.Checker {
-	processors := min(runtime.GOMAXPROCS(0), runtime.NumCPU()+1) // GOMAXPROCS may be far more than there are
+	processors := min(runtime.GOMAXPROCS(0), runtime.NumCPU()+1) // GOMAXPROCS may far exceed the number of CPUs
 	return password.NewChecker(min(float64(processors)/4, 4))
 }
 
-// credentials reads a field Authorization (RFC 7617, 2). The results are valid until the next call.
+// credentials parses the value of an Authorization header (RFC 7617, 2) into the user's name and password. The results
+// are valid until the next call.
 func (w *worker) credentials(field []byte) (name, word []byte, ok bool) {
 	scheme, rest, _ := bytes.Cut(field, []byte(" "))
 	if !bytes.EqualFold(scheme, []byte("basic")) {
@@ -28,8 +29,9 @@ func (w *worker) credentials(field []byte) (name, word []byte, ok bool) {
 	return name, word, ok && err == nil
 }
 
-// authFilter requires the name and password of a user: see Auth. A comparison takes as long as thousands of
-// requests, so the filter suspends a request whose password is not remembered.
+// authFilter requires the name and password of a user: see Auth. Verifying a password takes as long as thousands of
+// requests. So unless the checker remembers the password, the filter suspends the request and has it verified outside
+// the loop.
 type authFilter struct{ *userList }
 
 func newAuthFilter(_ *frontendView, rule *ruleAction) filter {

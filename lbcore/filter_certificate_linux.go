@@ -8,9 +8,9 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// newCertificateFilter finds the client's certificate for conditions, headers and the log. It refuses a request for one
-// of TLSConfig.ClientCertHosts on a connection that was made for another name; the client may repeat it on a new one
-// (RFC 9110, 15.5.20).
+// newCertificateFilter finds the client's certificate for conditions, headers and the log. If a request is for a host
+// in TLSConfig.ClientCertHosts, but its connection was made for another name and so has no certificate, the filter
+// responds with 421. The client may then repeat the request on a new connection (RFC 9110, 15.5.20).
 func newCertificateFilter(v *frontendView) filter {
 	s := v.tls
 	if s == nil || s.clientCAs == nil || s.hosts == nil && !v.usesCertificate() {
@@ -18,7 +18,9 @@ func newCertificateFilter(v *frontendView) filter {
 	}
 	return filterFunc(func(x *exchange) step {
 		if s.hosts != nil && !s.hosts.Contains(x.req.Host, &x.w.routing) {
-			return proceed // without the certificate, so that it does not matter which connection a browser has chosen
+			// The host needs no certificate. Ignore the connection's certificate, so that it does not matter which
+			// connection a browser has chosen.
+			return proceed
 		}
 		p := x.c.tlsPeer()
 		if x.certificate = p.certificateUnder(s); x.certificate != nil || s.hosts == nil {
@@ -28,13 +30,13 @@ func newCertificateFilter(v *frontendView) filter {
 			return proceed
 		}
 		if p.outdated = s.asks(p.serverName); p.outdated && x.c.via.stream != nil {
-			x.c.via.stream.h.goAway() // at once, or the client would repeat the request here
+			x.c.via.stream.h.goAway() // at once, or the client would repeat the request on this connection
 		}
 		return x.reject(421, "misdirected")
 	})
 }
 
-// usesCertificate reports whether anything shows a client's certificate, or depends on it.
+// usesCertificate reports whether the access log, a filter or a rule uses the client's certificate.
 func (v *frontendView) usesCertificate() bool {
 	logged := v.cfg.AccessLog.Format == LogJSON
 	if v.logLine != nil {
@@ -44,15 +46,15 @@ func (v *frontendView) usesCertificate() bool {
 		slices.ContainsFunc(v.cfg.Rules, func(r route.Rule) bool { return r.ReadsCertificate() })
 }
 
-// tlsPeer is what a handshake has shown of a client. All requests of the connection share it.
+// tlsPeer is what the TLS handshake has revealed about a client. All requests of the connection share it.
 type tlsPeer struct {
 	serverName string
-	asked      bool                // for a certificate
-	outdated   bool                // since a reload, its own server name needs another handshake
-	chain      []*x509.Certificate // empty: it has shown none
+	asked      bool                // the handshake has asked the client for a certificate
+	outdated   bool                // after a reload, serverName needs a certificate that this handshake cannot supply
+	chain      []*x509.Certificate // the client's certificates; empty if it has sent none
 
-	checkedBy   *x509.CertPool     // the authorities for which certificate holds
-	certificate *route.Certificate // nil: they have not signed it
+	checkedBy   *x509.CertPool     // the authorities against which chain was last verified
+	certificate *route.Certificate // the client's certificate; nil unless that verification has succeeded
 }
 
 // connection returns the client that has the socket: c itself, unless c is a stream.
@@ -87,8 +89,8 @@ func (c *client) tlsPeer() *tlsPeer {
 	return p
 }
 
-// certificateUnder returns the client's certificate, if the server accepts it. A connection may outlive the
-// authorities of its handshake, so the chain is verified again after a reload.
+// certificateUnder returns the client's certificate if s accepts it, and otherwise nil. A reload may replace the
+// certificate authorities while the connection is open, and the chain is then verified again.
 func (p *tlsPeer) certificateUnder(s *tlsServer) *route.Certificate {
 	authorities := s.clientCAs
 	if p.checkedBy == authorities || len(p.chain) == 0 {

@@ -8,17 +8,19 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// maxCORSEcho bounds the method and the names of headers that a preflight asks for, which its response repeats.
+// maxCORSEcho bounds the total length of the method and header names that a preflight asks for, since the response
+// echoes them.
 const maxCORSEcho = 4096
 
 // corsState is what a request remembers of route.CORS.
 type corsState struct {
-	decided bool        // the entry has been looked for
-	policy  *corsPolicy // nil: no entry fits
+	decided bool        // prepareCORS has run for this request
+	policy  *corsPolicy // nil if no matching entry of FrontendConfig.Filters has CORS
 }
 
-// newCORSFilter prepares the headers of CORS, and responds to preflights. It comes before all that a rule or an entry can
-// refuse, since a preflight has no credentials, and a page that gets none cannot even read the refusal.
+// newCORSFilter prepares the CORS headers, and responds to preflights. It runs before the filters that enforce limits
+// and passwords for a rule or an entry. A preflight has no credentials, so they would refuse it. And without CORS
+// headers a page cannot even read a refusal.
 func newCORSFilter(v *frontendView, _ *ruleAction) filter {
 	if v.table == nil || v.table.cors == 0 {
 		return nil
@@ -30,7 +32,7 @@ func newCORSFilter(v *frontendView, _ *ruleAction) filter {
 		}
 		method := x.req.Get("access-control-request-method")
 		if len(method) == 0 || len(x.req.Get("origin")) == 0 {
-			return proceed // an OPTIONS for the backend
+			return proceed // not a preflight, but an ordinary OPTIONS request for the backend
 		}
 		headers := x.req.Get("access-control-request-headers")
 		if !allowed || len(method)+len(headers) > maxCORSEcho {
@@ -40,8 +42,8 @@ func newCORSFilter(v *frontendView, _ *ruleAction) filter {
 	})
 }
 
-// prepareCORS fills x.corsChanges for the last entry of the set that has CORS, while the request's head is at hand. It
-// reports whether that entry allows the origin.
+// prepareCORS fills x.corsChanges from the last filter entry in set that has CORS. It must run while the request's head
+// is still available. It reports whether that entry allows the request's origin.
 func (x *exchange) prepareCORS(set uint64) (allowed bool) {
 	x.cors.decided = true
 	if set &= x.view.table.cors; set == 0 {
@@ -61,7 +63,7 @@ func (x *exchange) prepareCORS(set uint64) (allowed bool) {
 	return allowed
 }
 
-// allowOrigin makes x.corsChanges allow the request's origin, with these other lines.
+// allowOrigin sets x.corsChanges to the given lines, plus the header that allows the request's origin.
 func (x *exchange) allowOrigin(lines *http1.Fields) {
 	f := x.corsChanges
 	f.Reset(false)
@@ -72,8 +74,9 @@ func (x *exchange) allowOrigin(lines *http1.Fields) {
 	}
 }
 
-// replyToPreflight names what is allowed; the browser compares. Where anything is, it repeats what was asked for, since "*"
-// covers neither requests with credentials nor Authorization.
+// replyToPreflight responds with the allowed methods and headers, which the browser compares with its request. If the
+// policy allows all methods or all headers, the response echoes the requested ones, since "*" covers neither requests
+// with credentials nor Authorization.
 func (x *exchange) replyToPreflight(method, headers []byte) step {
 	p := x.cors.policy
 	x.allowOrigin(p.preflight)
@@ -96,13 +99,13 @@ func (x *exchange) prepareEarlyCORS() {
 	}
 	r := x.routeRequest()
 	r.Source = x.view.forwarded.source(netip.AddrFrom16(x.c.peer).Unmap(), &x.req)
-	set, _ := t.conditions.Match(&r, &x.w.routing) // empty for an ambiguous path
+	set, _ := t.conditions.Match(&r, &x.w.routing) // the set is empty if the path is ambiguous
 	x.prepareCORS(set &^ t.conditions.AfterSignIn() & t.where(func(f *route.Filter) bool { return f.AppliesTo(nil, x.view.cfg.Pool) }))
 }
 
-// mergeCORS adds the headers of CORS to the changes f of the backend's response p, or of a local reply if p is nil. Unless any
-// origin is allowed, each response says that it depends on Origin, also that to a request without one. Otherwise a cache
-// could give it to a page that needs the headers.
+// mergeCORS adds the CORS headers to f, the changes for the backend's response p, or for a local reply if p is nil.
+// Unless all origins are allowed, every response gets "Vary: Origin", even if the request had no Origin. Otherwise a
+// cache could serve that response to a page that needs the CORS headers.
 func (x *exchange) mergeCORS(f *http1.Fields, p *http1.Response) {
 	if x.cors.policy == nil {
 		return

@@ -8,8 +8,9 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// newForgeryFilter removes the client's own lines of the headers that some frontend vouches for to the rule's pools. It
-// must follow all filters that suspend a request, since those parse the head anew.
+// newForgeryFilter removes headers that the client may have forged: those that the apps in the rule's pools trust
+// because some frontend sets them (see vouchedHeaders). It must follow all filters that suspend a request, since a
+// suspension parses the head again, which would restore the removed lines.
 func newForgeryFilter(v *frontendView, rule *ruleAction) filter {
 	var r *route.Rule
 	if rule != nil {
@@ -19,7 +20,8 @@ func newForgeryFilter(v *frontendView, rule *ruleAction) filter {
 	for _, pool := range r.Targets(v.cfg.Pool) {
 		h.add(v.vouched[pool])
 	}
-	// Leave out what is removed anyway, so that a single frontend has nothing to do here.
+	// Skip the headers that this frontend removes anyway, so that a proxy with a single frontend usually needs no
+	// filter here.
 	if t := v.table; t != nil {
 		h.identity = slices.DeleteFunc(h.identity, func(name string) bool {
 			return t.identityHeaders.Contains([]byte(name)) || t.signInHeaders.Contains([]byte(name))
@@ -28,16 +30,18 @@ func newForgeryFilter(v *frontendView, rule *ruleAction) filter {
 	h.address = slices.DeleteFunc(h.address, func(name string) bool {
 		return http1.NamesClientAddress([]byte(name)) || name == v.cfg.ClientAddressHeader
 	})
-	// An edit would send the client's X-Real-IP on as a line of our own.
+	// An EditRequest would turn a header such as the client's X-Real-IP into a line of our own, which would reach the
+	// backend. So if any entry has an edit, such headers are removed here first.
 	edits := v.table.where(func(f *route.Filter) bool { return len(f.EditRequest) > 0 }) != 0
 	if len(h.identity)+len(h.address) == 0 && !edits {
 		return nil
 	}
+	namesAddress := func(name []byte) bool { return h.address.Contains(name) || edits && http1.NamesClientAddress(name) }
 	return filterFunc(func(x *exchange) step {
 		trusted := x.fromTrustedProxy()
 		for i := range x.req.NumFields() {
 			name, _ := x.req.Field(i)
-			if h.identity.Contains(name) || !trusted && (h.address.Contains(name) || edits && http1.NamesClientAddress(name)) {
+			if h.identity.Contains(name) || !trusted && namesAddress(name) {
 				x.req.DropField(i)
 			}
 		}
@@ -45,7 +49,7 @@ func newForgeryFilter(v *frontendView, rule *ruleAction) filter {
 	})
 }
 
-// fromTrustedProxy reports whether the sender of the request may name its own clients.
+// fromTrustedProxy reports whether the request comes from a proxy in FrontendConfig.Trusted.
 func (x *exchange) fromTrustedProxy() bool {
 	return x.view.forwarded.trusts(netip.AddrFrom16(x.c.peer).Unmap())
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
-// newForwardAuthFilter asks the sign-in service of each entry that fits, one after the other.
+// newForwardAuthFilter asks the sign-in service (route.ForwardAuth) of each matching filter entry, one after the other,
+// whether the request may pass.
 func newForwardAuthFilter(v *frontendView, _ *ruleAction) filter {
 	if v.table == nil || v.table.signIns == 0 {
 		return nil
@@ -51,10 +52,13 @@ func (x *exchange) applySignIn(a *forwardAuth, s *subrequest, r signInResult, er
 	x.user = cmp.Or(x.user, r.user)
 	x.signInPaused = x.signInPaused || s.pausedFor > 0
 	x.recaptureRequest()
-	if err != nil || r.refusal != nil { // the request ends at the service, so its pool counts for the log and the error page
+	if err != nil || r.refusal != nil {
+		// The request ends at the sign-in service, so the log and the error page use the service's pool.
 		x.targetPool, x.pool = s.pool, s.pool.view.Load()
 		x.rec.backend, x.rec.retries = s.last, max(0, len(s.attempts)-1)
-		set := x.fittingIdentity() // without their networks, whose 403 would replace the way to the sign-in page
+		// The deferred entries apply their rate limits, but not their allow and deny lists: a 403 would replace the
+		// redirect to the sign-in page.
+		set := x.fittingIdentity()
 		if x.fitting |= set; x.limitRates(set) == respond {
 			return respond
 		}

@@ -1,13 +1,16 @@
 package lbcore
 
-// This file protects a request that reaches a protected page by another spelling of its path, or through a rewrite.
+// This file keeps a request from bypassing a rule's protection by spelling the path differently, or through a rewrite.
+// A guard is a rule that does not route the request, but whose password, rate, body limit and filters apply to it for
+// that reason: see route.Table.Protect.
 
-// guardState is what a request remembers of that.
+// guardState is what a request remembers of its guards.
 type guardState struct {
-	guards []int // rules whose protection it has yet to meet, although it does not follow them: see route.Table.Protect
+	guards []int // indexes of the rules that do not route the request, but whose protection it must still pass
 }
 
-// newRewrittenMatcher adds the entries that protect the path to which the rule rewrites the request.
+// newRewrittenMatcher adds to x.fitting the filter entries that protect the path to which the rule rewrites the
+// request.
 func newRewrittenMatcher(v *frontendView, rule *ruleAction) filter {
 	if v.table == nil || rule == nil {
 		return nil
@@ -36,7 +39,7 @@ func newRewrittenMatcher(v *frontendView, rule *ruleAction) filter {
 
 func (v *frontendView) hasGuards() bool { return v.rules != nil && v.rules.table.HasGuards() }
 
-// newGuardAttachFilter adds the entries that the guards name.
+// newGuardAttachFilter adds to x.fitting the filter entries that the request's guards name in route.Rule.Filters.
 func newGuardAttachFilter(v *frontendView, _ *ruleAction) filter {
 	if !v.hasGuards() {
 		return nil
@@ -53,7 +56,7 @@ func newGuardAttachFilter(v *frontendView, _ *ruleAction) filter {
 	})
 }
 
-// newGuardRateFilter counts the request for the limits of the guards, as if it had followed them.
+// newGuardRateFilter counts the request towards the rate limit of each guard, as if that rule had routed it.
 func newGuardRateFilter(v *frontendView, _ *ruleAction) filter {
 	if !v.hasGuards() {
 		return nil
@@ -68,7 +71,8 @@ func newGuardRateFilter(v *frontendView, _ *ruleAction) filter {
 	})
 }
 
-// newGuardBodyLimitFilter narrows the limit of the body to that of a guard. A limit above the frontend's protects nothing.
+// newGuardBodyLimitFilter lowers the request's body limit to the lowest limit among its guards. A guard's limit that
+// exceeds the frontend's is ignored, since it is not meant as a protection.
 func newGuardBodyLimitFilter(v *frontendView, rule *ruleAction) filter {
 	if !v.hasGuards() {
 		return nil
@@ -98,7 +102,7 @@ func newGuardAuthFilter(v *frontendView, _ *ruleAction) filter {
 		for len(x.guards) > 0 {
 			users := v.rules.actions[x.guards[0]].auth
 			if x.guards = x.guards[1:]; users != nil {
-				x.repeatFilter() // for the next guard, also after a suspension
+				x.repeatFilter() // run this filter again for the next guard, even if the request is suspended first
 				return authFilter{users}.onRequest(x)
 			}
 		}

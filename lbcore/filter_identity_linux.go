@@ -5,15 +5,16 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// identityState is who has sent a request.
+// identityState is what is known about who has sent a request.
 type identityState struct {
-	certificate  *route.Certificate // nil: none
-	user         string             // of a password, or else of a sign-in service; "": none
-	signInFields []signInField      // what these services have said
-	deferred     uint64             // the entries that fit, unless the user or these fields say otherwise
+	certificate  *route.Certificate // the client's verified certificate, or nil
+	user         string             // the name from a password check, or else from a sign-in service; "" if unknown
+	signInFields []signInField      // the headers that the sign-in services have returned
+	deferred     uint64             // matching filter entries whose conditions on user or signInFields are still open
 }
 
-// readingIdentity returns the entries with a condition on the user, or on a header of a sign-in service. t may be nil.
+// readingIdentity returns the filter entries with a condition on the user, or on a header of a sign-in service. t may
+// be nil.
 func (t *filterTable) readingIdentity() uint64 {
 	if t == nil {
 		return 0
@@ -21,8 +22,9 @@ func (t *filterTable) readingIdentity() uint64 {
 	return t.where((*route.Filter).ReadsUser) | t.conditions.AfterSignIn()
 }
 
-// newIdentityDeferral holds these entries back until it is known who the client is. What cannot wait for that fails closed:
-// their passwords and sign-in services are demanded, and their CORS allows nothing.
+// newIdentityDeferral moves the entries of readingIdentity from x.fitting to x.deferred, until it is known who the
+// client is. The parts of these entries that cannot wait fail closed: their passwords and sign-in services are
+// demanded, and their CORS allows nothing.
 func newIdentityDeferral(v *frontendView, _ *ruleAction) filter {
 	set := v.table.readingIdentity()
 	if set == 0 {
@@ -35,21 +37,21 @@ func newIdentityDeferral(v *frontendView, _ *ruleAction) filter {
 	})
 }
 
-// newUserFilter admits those of them that need not wait for a sign-in service.
+// newUserFilter applies the deferred entries that match the user and need not wait for a sign-in service.
 func newUserFilter(v *frontendView, _ *ruleAction) filter {
 	if v.table.where((*route.Filter).ReadsUser) == 0 {
 		return nil
 	}
 	return filterFunc(func(x *exchange) step {
 		set := x.deferred &^ v.table.conditions.AfterSignIn()
-		if x.user == "" && v.table.signIns != 0 { // a service may yet name one
+		if x.user == "" && v.table.signIns != 0 { // a sign-in service may still name the user
 			set &= v.table.signIns
 		}
 		return x.admitEntries(x.fittingUser(set))
 	})
 }
 
-// newSignedInFilter admits the others, after the last service.
+// newSignedInFilter applies the remaining deferred entries that match, after the last sign-in service has answered.
 func newSignedInFilter(v *frontendView, _ *ruleAction) filter {
 	if v.table.readingIdentity() == 0 || v.table.signIns == 0 {
 		return nil
@@ -57,7 +59,8 @@ func newSignedInFilter(v *frontendView, _ *ruleAction) filter {
 	return filterFunc(func(x *exchange) step { return x.admitEntries(x.fittingIdentity()) })
 }
 
-// admitEntries lets deferred entries apply, and makes up for their networks and rates.
+// admitEntries moves a set of entries from x.deferred to x.fitting. It also applies their allow and deny lists and
+// their rate limits, which were skipped while the entries were deferred.
 func (x *exchange) admitEntries(set uint64) step {
 	x.fitting |= set
 	x.deferred &^= set
@@ -78,7 +81,7 @@ func (x *exchange) fittingIdentity() uint64 {
 	return x.view.table.conditions.MatchSignIn(x.fittingUser(x.deferred), &r)
 }
 
-// dropForgedIdentity keeps the client's own lines of the identity headers from the backend.
+// dropForgedIdentity removes the client's own lines of the headers that tell the backend who the client is.
 func (x *exchange) dropForgedIdentity() {
 	names := x.view.table.identityHeaders
 	for i := 0; (len(names) > 0 || x.hasSignIn()) && i < x.req.NumFields(); i++ {
@@ -88,7 +91,8 @@ func (x *exchange) dropForgedIdentity() {
 	}
 }
 
-// identify puts the client's identity into an entry of the log, or of a header's format.
+// identify puts the client's user name and certificate into e, which supplies the values for a log line or a formatted
+// header.
 func (x *exchange) identify(e *accesslog.Entry) {
 	e.User, e.Certificate = x.user, x.certificate
 	if s := x.view.tls; x.raw && s != nil && s.clientCAs != nil { // a connection of ModeTCP passes no filters

@@ -25,11 +25,11 @@ type keyScratch struct {
 	text    []byte
 }
 
-// newKeyRateFilter applies the KeyRate of all entries. It comes after passwords and sign-in services, which say who the
-// user is, and whose refusals must not use up anybody's allowance.
+// newKeyRateFilter applies the KeyRate of all matching filter entries. It runs after passwords and sign-in services,
+// because these say who the user is, and because a request that they refuse must not use up anybody's allowance.
 //
-// It looks at all buckets before it takes from any. So a refused request costs nothing, and Retry-After is the time at
-// which all of them allow it.
+// The filter looks at all buckets before it takes a token from any. So a refused request costs no token, and
+// Retry-After is the time after which all buckets allow the request.
 func newKeyRateFilter(v *frontendView, _ *ruleAction) filter {
 	set := v.table.where(func(f *route.Filter) bool { return f.KeyRate != nil })
 	if set == 0 {
@@ -48,7 +48,7 @@ func newKeyRateFilter(v *frontendView, _ *ruleAction) filter {
 		}
 		for i := 0; wait == 0 && i < len(s.charges); i++ {
 			c := &s.charges[i]
-			wait = c.buckets.Take(c.key, c.rate, now) // another loop may have been quicker
+			wait = c.buckets.Take(c.key, c.rate, now) // another loop may have taken the last token meanwhile
 		}
 		if wait == 0 {
 			return proceed
@@ -59,8 +59,9 @@ func newKeyRateFilter(v *frontendView, _ *ruleAction) filter {
 	})
 }
 
-// chargeKeys adds the request's buckets under l to the loop's charges, and returns the longest wait among them. Each value
-// counts, since an app may read any of them. ok is false if there are too many.
+// chargeKeys adds the request's buckets for the limit l to the loop's charges, and returns the longest wait among them.
+// If the request has several values for the key, each is charged, since an app may read any of them. ok is false if
+// there are more than maxKeyValues.
 func (x *exchange) chargeKeys(l *keyLimit, now time.Duration) (wait time.Duration, ok bool) {
 	s, values, bySource := &x.w.keys, 0, false
 	x.eachKeyValue(l, func(value []byte) {

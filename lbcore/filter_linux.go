@@ -63,8 +63,9 @@ type filter interface {
 	onRequest(x *exchange) step
 }
 
-// A responseFilter also sees the head of the backend's final response, in x.resp. It returns lines, with any header
-// lines that it adds appended. It may set x.toClient.filter. Local replies do not pass it.
+// A responseFilter also sees the head of the backend's final response, in x.resp. onResponse appends any new header
+// lines to lines, and returns the result. It may set x.toClient.filter. It is not called for local replies, which are
+// the responses that the proxy makes itself.
 type responseFilter interface {
 	filter
 	onResponse(x *exchange, lines []byte) []byte
@@ -90,7 +91,7 @@ type step uint8
 const (
 	proceed step = iota // go on with the next filter, and after the last one with a backend
 	respond             // send a local reply: see exchange.reply and exchange.reject
-	suspend             // wait for exchange.resume: see exchange.ticket
+	suspend             // wait for ticket.resume: see exchange.ticket
 )
 
 // filterState is what filters remember about one request.
@@ -194,21 +195,22 @@ func (x *exchange) retryAfter(seconds int) step {
 	return respond
 }
 
-// A ticket finds a suspended request again. Exchanges are reused, so a pointer alone would not do.
+// A ticket identifies a suspended request. Exchanges are reused, so a pointer alone might lead to a later request.
 type ticket struct {
 	x  *exchange
 	id uint64
 }
 
-// ticket is called by a filter that is about to return suspend. The filter must bound the wait.
+// ticket returns the ticket with which to resume the request. A filter calls it just before it returns suspend. The
+// filter must bound the wait.
 func (x *exchange) ticket() ticket {
 	x.w.tickets++
 	x.suspended = x.w.tickets
 	return ticket{x, x.suspended}
 }
 
-// resume must be called on the request's loop, after the filter has returned. It calls decide in place of the filter's
-// onRequest. If the request has ended meanwhile, it does nothing.
+// resume continues a suspended request, and takes the filter's decision from decide. If the request has ended
+// meanwhile, it does nothing. It must be called on the request's loop, after the filter's onRequest has returned.
 func (t ticket) resume(decide func(*exchange) step) {
 	x, c := t.x, t.x.c
 	if x.suspended != t.id {
@@ -230,7 +232,7 @@ func (x *exchange) park(buf []byte, n int) {
 	x.headLen, x.target = n, bytes.Clone(x.target)
 	if len(x.in) == 0 { // otherwise buf is x.in
 		x.in = append(x.w.get(len(buf)), buf...)
-		_, _ = x.req.Parse(x.in, &x.view.limits) // it has been parsed before
+		_, _ = x.req.Parse(x.in, &x.view.limits) // cannot fail, since the same bytes were parsed before
 		x.cleanTarget()
 	}
 }

@@ -6,14 +6,14 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// newTablePoolFilter takes the entries out that are only for other pools than the request's.
+// newTablePoolFilter removes from x.fitting the filter entries that apply only to other pools than the request's.
 func newTablePoolFilter(v *frontendView, rule *ruleAction) filter {
 	var r *route.Rule
 	if rule != nil {
 		r = rule.Rule
 	}
 	others := v.table.where(func(f *route.Filter) bool { return !f.AppliesTo(r, v.cfg.Pool) })
-	var byShare map[*Pool]uint64 // further ones, for each pool of a split
+	var byShare map[*Pool]uint64 // for each pool of a split, the further entries to remove
 	if v.table.where(func(f *route.Filter) bool { return len(f.SkippedShares(r)) > 0 }) != 0 {
 		byShare = map[*Pool]uint64{}
 		for i, s := range r.Split {

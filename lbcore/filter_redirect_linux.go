@@ -14,7 +14,7 @@ func newHTTPSRedirect(v *frontendView) filter {
 		return nil
 	}
 	return filterFunc(func(x *exchange) step {
-		if x.secure() && !x.c.overTLS() { // a proxy in front has ended TLS
+		if x.secure() && !x.c.overTLS() { // a proxy in front has terminated TLS
 			return proceed
 		}
 		var ok bool

@@ -2,7 +2,8 @@ package lbcore
 
 import "github.com/tandem-lb/tandem/lbcore/route"
 
-// newRequiredBackendsFilter responds with 503 while a pool has fewer backends up than an entry requires.
+// newRequiredBackendsFilter responds with 503 while a pool has fewer backends up than the RequireBackends of a matching
+// filter entry demands.
 func newRequiredBackendsFilter(v *frontendView, _ *ruleAction) filter {
 	own := v.table.where(func(f *route.Filter) bool { return len(f.RequireBackends) > 0 })
 	if own == 0 {

@@ -6,8 +6,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
-// responseMatcher takes the entries out whose conditions the response does not meet. It is the first responseFilter, so
-// it sees the head as the backend sent it.
+// responseMatcher removes from x.fitting the filter entries whose conditions the response does not meet. It is the
+// first responseFilter, so it sees the head as the backend sent it.
 type responseMatcher struct{}
 
 func newResponseMatcher(v *frontendView, _ *ruleAction) filter {
@@ -24,7 +24,7 @@ func (responseMatcher) onResponse(x *exchange, lines []byte) []byte {
 	return lines
 }
 
-// matchResponse looks at the headers in x.resp.
+// matchResponse removes from x.fitting the entries whose conditions the status and the headers in x.resp do not meet.
 func (x *exchange) matchResponse(status int) {
 	t := x.view.table
 	for rest := x.fitting & t.conditional; rest != 0; rest &= rest - 1 {
@@ -44,7 +44,8 @@ func (x *exchange) matchLocalReply(a *http1.LocalReply) {
 	head.HeadOnly, head.CloseConn, head.Set = true, false, x.signInResponse
 	x.w.lines = appendLocalReply(x.w.lines[:0], &head)
 	x.resp.Reset()
-	_, _ = x.resp.Parse(x.w.lines, &x.view.limits, http1.RequestInfo{Head: true}) // beyond a limit, the first headers count
+	// If the head exceeds a limit, the conditions see the headers that were parsed until then.
+	_, _ = x.resp.Parse(x.w.lines, &x.view.limits, http1.RequestInfo{Head: true})
 	x.matchResponse(a.Status)
 	x.resp.Reset()
 }

@@ -16,14 +16,16 @@ func newRouter(v *frontendView) filter {
 	return filterFunc((*exchange).matchRule)
 }
 
-// cleanTarget makes rules, filters, sign-in services and the backend agree on a percent sign that begins no escape, and
-// on a segment ".". It follows each parse of the head. Where nothing can protect a path, the target stays as it was sent.
+// cleanTarget escapes stray percent signs in the request target and removes "." segments, so that rules, filters,
+// sign-in services and the backend all read the same path. It must be called after each parse of the head. If the
+// frontend has no rule or filter that could protect a path, the target stays as it was sent.
 func (x *exchange) cleanTarget() {
 	v := x.view
 	if len(v.cfg.Filters) > 0 || v.rules != nil && !v.cfg.RawPaths {
 		x.req.Target = route.EscapeStrayPercent(x.req.Target)
 	}
-	if v.rules != nil && v.rules.table.RefusesDots() || v.table != nil && v.table.conditions.RefusesDots() {
+	rulesRefuseDots := v.rules != nil && v.rules.table.RefusesDots()
+	if rulesRefuseDots || v.table != nil && v.table.conditions.RefusesDots() {
 		x.req.Target = route.RemoveSingleDots(x.req.Target)
 	}
 }
@@ -51,7 +53,8 @@ func (x *exchange) matchRule() step {
 	return proceed
 }
 
-// restoreMatch refills worker.routing, which redirects and rewrites read, after other requests have used it.
+// restoreMatch matches a resumed request against the rules again. Redirects and rewrites read the match from
+// worker.routing, which other requests have overwritten during the suspension.
 func (x *exchange) restoreMatch() {
 	if x.rule != nil {
 		r := x.routeRequest()
@@ -113,7 +116,7 @@ func newRuleReply(v *frontendView, rule *ruleAction) filter {
 	case rule.Status != 0 && rule.Body == "":
 		return filterFunc(func(x *exchange) step {
 			a := x.errorPage(rule.Status)
-			a.MayCache = true // it is no failure
+			a.MayCache = true // the rule asks for this status, so it is not a passing failure
 			return x.reply(a)
 		})
 	case rule.Status != 0:

@@ -41,7 +41,7 @@ func (c *client) mayConnect(g *sourceLimiter) bool {
 	return g.connectFrom.Contains(netip.AddrFrom16(c.peer))
 }
 
-// countedKey returns the source for which admit has counted the connection.
+// countedKey returns the key under which admit has counted the connection towards SourceLimits.MaxConn.
 func (c *client) countedKey() limit.Key {
 	return limit.KeyOf(c.peer, int(c.countedBits), uint32(c.countedBits))
 }
@@ -69,8 +69,8 @@ func (c *client) admit(v *frontendView) refusal {
 	return notRefused
 }
 
-// take counts one request or connection of the source a. If that is too many, wait is the time until the next one is
-// allowed.
+// take counts one request or connection from the address a. wait is 0 if the rate allows it, and otherwise the time
+// until the next one is allowed.
 func (g *sourceLimiter) take(a netip.Addr, r limit.Rate, of uint32, now time.Duration) (wait time.Duration) {
 	return g.buckets.Take(limit.KeyOf(a.As16(), g.prefix6, of), r, now)
 }
@@ -89,7 +89,7 @@ func newSourceFilter(v *frontendView) filter {
 		}
 		x.source = v.forwarded.source(netip.AddrFrom16(c.peer).Unmap(), &x.req)
 		switch {
-		case !g.allows(x.source), !c.mayConnect(g): // the lists may have changed since it connected
+		case !g.allows(x.source), !c.mayConnect(g): // a reload may have changed the lists since the client connected
 			return x.refuseSource(sourceDenied)
 		case g.rate.On():
 			return x.limitRate(g.rate, 0)

@@ -21,13 +21,13 @@ type splitRank uint8
 
 const (
 	noBackend  splitRank = iota // the pool cannot serve the request
-	anyBackend                  // it can, or it is in maintenance
-	ownPool                     // it can, and the request's cookie names one of its backends that is down or gone
-	ownBackend                  // the cookie names one that gets requests
+	anyBackend                  // the pool has an available backend, or keeps its share: see Pool.KeepShare
+	ownPool                     // as anyBackend, and the request's cookie names a backend of it that is down or gone
+	ownBackend                  // the request's cookie names a backend of the pool that gets requests
 )
 
-// onRequest draws by weight among the pools of the best rank. Among several that have given the client a cookie, the
-// first one wins, so that the client does not alternate.
+// onRequest picks at random, by weight, among the pools of the best rank. If several of these pools have given the
+// client a sticky cookie, the first one wins, so that the client does not alternate between them.
 func (f splitFilter) onRequest(x *exchange) step {
 	best, total := noBackend, 0
 	for i, s := range f.Split {

@@ -3,7 +3,7 @@ package lbcore
 import "bytes"
 
 // stickyFilter prefers the backend that the request's cookie names, and sets the cookie: see StickyConfig. Pools are
-// reloaded apart from frontends, so it is in every chain and reads the pool's current settings.
+// reloaded separately from frontends, so the filter is in every chain and reads the pool's current settings.
 type stickyFilter struct{}
 
 func newStickyFilter(*frontendView, *ruleAction) filter { return stickyFilter{} }
@@ -47,7 +47,7 @@ func (stickyFilter) onResponse(x *exchange, lines []byte) []byte {
 		return lines
 	}
 	if x.preferred != nil && len(x.tried) == 0 && v.has(x.preferred) {
-		return lines // the client's own backend was only full
+		return lines // the client's own backend was merely at its MaxConn, so the cookie stays
 	}
 	t := b.sticky.Load()
 	if t == nil || t.cfg != x.pool.cfg.Sticky {

@@ -7,20 +7,23 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
-// This file applies the entries of FrontendConfig.Filters.
+// This file applies the configured filters, FrontendConfig.Filters. They are called entries (of the filterTable), to
+// tell them from the implementations of the interface filter. A set of entries is a uint64 in which bit i stands for
+// entry i.
 
-// tableState is what a request remembers of them.
+// tableState is what a request remembers of the entries of FrontendConfig.Filters.
 type tableState struct {
-	fitting  uint64 // the entries that fit
-	verified uint64 // those whose password has been looked at
-	signedIn uint64 // those whose sign-in service has been asked
+	fitting  uint64 // the entries that apply to the request, as a bit set
+	verified uint64 // the entries whose password check has begun or passed
+	signedIn uint64 // the entries whose sign-in service has been asked
 
-	ownClientTimeout time.Duration // replaces the frontend's; 0: it does not
+	ownClientTimeout time.Duration // an entry's ClientTimeout; 0: the frontend's timeout applies
 
-	signInRequest, signInResponse *http1.Fields // from these services
+	signInRequest, signInResponse *http1.Fields // header changes that the sign-in services have asked for
 }
 
-// newTableMatcher finds the entries that fit. It runs before the router, which leaves its match in worker.routing.
+// newTableMatcher sets x.fitting to the entries whose conditions match the request. It must run before the router: both
+// use worker.routing, and later filters need the router's match there.
 func newTableMatcher(v *frontendView) filter {
 	if v.table == nil {
 		return nil
@@ -34,7 +37,7 @@ func newTableMatcher(v *frontendView) filter {
 	})
 }
 
-// newTableSourceFilter applies the networks of all entries, and then their rates.
+// newTableSourceFilter applies the allow and deny lists of all matching entries, and then their rate limits.
 func newTableSourceFilter(v *frontendView, _ *ruleAction) filter {
 	if v.table == nil {
 		return nil
@@ -60,7 +63,7 @@ func (x *exchange) limitRates(set uint64) step {
 	return proceed
 }
 
-// newTableAuthFilter demands the password of each entry.
+// newTableAuthFilter demands the password of each matching or deferred entry that has one.
 func newTableAuthFilter(v *frontendView, _ *ruleAction) filter {
 	if v.table == nil || v.table.passwords == 0 {
 		return nil
@@ -75,7 +78,7 @@ func (x *exchange) verifyTablePassword() step {
 	}
 	i := bits.TrailingZeros64(open)
 	x.verified |= 1 << i
-	x.repeatFilter() // for the next entry, also after a suspension
+	x.repeatFilter() // run this filter again for the next entry, even if the request is suspended first
 	return authFilter{x.view.table.entries[i].auth}.onRequest(x)
 }
 
@@ -108,7 +111,7 @@ func (x *exchange) requestChanges() *http1.Fields {
 	for _, name := range [...]string{fwd.addrField, fwd.idField, fwd.hostField} {
 		x.req.Drop(name) // so that no substitution brings the client's value back
 	}
-	for e := range t.each(x.fitting) { // likewise
+	for e := range t.each(x.fitting) { // these too are dropped before any substitution runs
 		x.req.DropMatching(e.request.dropped)
 	}
 	x.dropForgedIdentity()
