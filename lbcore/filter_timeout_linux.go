@@ -9,7 +9,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// clientTimeoutFilter applies route.Filter.ClientTimeout. It is the set of the entries that have one; the last that fits wins.
+// clientTimeoutFilter applies route.Filter.ClientTimeout. Its value is the bit set of the filterTable entries that have
+// a ClientTimeout. If several of them match a request, the last one wins.
 type clientTimeoutFilter uint64
 
 func newClientTimeoutFilter(v *frontendView, _ *ruleAction) filter {
@@ -38,8 +39,9 @@ func (clientTimeoutFilter) onResponse(x *exchange, lines []byte) []byte {
 	return h3.AppendTimeout(lines, x.ownClientTimeout)
 }
 
-// clientLimits returns how long the client may pause, and its lowest rate, which is negative if there is none. A filter
-// that gives more time lifts the rate, too. Otherwise the pauses between the heartbeats of a channel would add up.
+// clientLimits returns how long the client may pause, and the minimum rate that it must keep up (negative: no minimum).
+// A filter that lengthens the timeout also removes the minimum rate. Otherwise the pauses between the heartbeats of a
+// long-lived stream would add up until the client counted as too slow.
 func (x *exchange) clientLimits() (timeout time.Duration, minRate int) {
 	cfg := &x.view.cfg
 	if x.ownClientTimeout > cfg.Timeouts.Client {

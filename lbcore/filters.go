@@ -14,20 +14,20 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// filterTable has FrontendConfig.Filters in the form that requests need. It is immutable. A set of its entries is a
-// uint64, in which bit i stands for entry i.
+// filterTable is the compiled form of FrontendConfig.Filters. It is immutable. A set of its entries is a uint64, in
+// which bit i stands for entry i.
 type filterTable struct {
 	conditions *route.Filters
 	entries    []filterEntry
-	pools      map[string]*Pool // Proxy.pools, which is replaced and never changed
+	pools      map[string]*Pool // Proxy.pools; safe to read, since SetPools makes a new map each time
 
-	passwords, signIns, uncompressed uint64        // the entries that demand these
-	cors                             uint64        // those with CORS
-	conditional                      uint64        // those with conditions on the response
+	passwords, signIns, uncompressed uint64        // the entries with Auth, ForwardAuth and NoCompression
+	cors                             uint64        // the entries with CORS
+	conditional                      uint64        // the entries with conditions on the response
 	identity                         *http1.Fields // removes the headers that only a sign-in service may set
 
-	identityHeaders route.IdentityHeaders // those that are set from the certificate or the user
-	signInHeaders   route.IdentityHeaders // those that only a sign-in service may set
+	identityHeaders route.IdentityHeaders // the headers that filters set from the client's certificate or user name
+	signInHeaders   route.IdentityHeaders // the headers that only a sign-in service may set
 }
 
 type filterEntry struct {
@@ -43,9 +43,9 @@ type filterEntry struct {
 	responseCondition route.ResponseCondition
 }
 
-// headerChanges is what an entry does to one head.
+// headerChanges is what a filter entry does to the headers of a request, or to those of a response.
 type headerChanges struct {
-	dropped       []*regexp.Regexp // names of received headers
+	dropped       []*regexp.Regexp // received headers whose names match are removed
 	fields        *http1.Fields
 	formatted     []formattedHeader
 	substitutions []http1.Substitution
@@ -59,7 +59,7 @@ func newHeaderChanges(e http1.Edit, edits []route.HeaderEdit, requests bool) (c 
 	return c, err
 }
 
-// namePatterns compiles valid expressions for names of headers.
+// namePatterns compiles regular expressions for header names, ignoring case. The expressions must be valid.
 func namePatterns(expressions []string) (all []*regexp.Regexp) {
 	for _, e := range expressions {
 		all = append(all, regexp.MustCompile("(?i)"+e))
@@ -67,7 +67,7 @@ func namePatterns(expressions []string) (all []*regexp.Regexp) {
 	return all
 }
 
-// newFilterTable returns nil if there are no filters. The rates have no IDs yet.
+// newFilterTable compiles c.Filters, or returns nil if there are none. It leaves rateID and keyLimit to newFilters.
 func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, error) {
 	if len(c.Filters) == 0 {
 		return nil, nil
@@ -102,7 +102,9 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 			t.passwords |= 1 << i
 		}
 		if a := f.ForwardAuth; a != nil {
-			kept := func(name string) bool { // the frontend replaces the client's value of its own headers anyway
+			// Credentials are not removed, since the client signs in with them. Nor are the headers that the frontend
+			// sets itself, since it replaces the client's values anyway.
+			kept := func(name string) bool {
 				is := func(own string) bool { return strings.EqualFold(name, own) }
 				return isCredential(name) || is(c.ClientAddressHeader) || is(c.RequestIDHeader) || is(c.HostHeader)
 			}
@@ -110,7 +112,7 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 			if err != nil {
 				return nil, fmt.Errorf("filter %q: %w", f.Name, err)
 			}
-			if !f.Attached { // which must not touch the requests of other rules
+			if !f.Attached { // an attached filter applies only to the rules that name it, but t.identity to all
 				t.identity.Merge(remove)
 			}
 			e.signIn = &forwardAuth{ForwardAuth: a, pool: pools[a.Pool], userHeader: route.IdentityHeaders(a.Headers).UserHeader()}
@@ -132,11 +134,12 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 	return t, nil
 }
 
-// newFilters makes the filters of a view. An entry with the name of one in was goes on with its counts.
+// newFilters makes the filter table of a view. was is the previous table, or nil. An entry that has the same name as an
+// entry in was keeps the counts of its rate limits.
 func (f *frontend) newFilters(c *FrontendConfig, pools map[string]*Pool, was *filterTable) *filterTable {
 	t, err := newFilterTable(c, pools)
 	if err != nil {
-		panic(err) // it was checked
+		panic(err) // checkFilters has already accepted this configuration
 	}
 	for e := range t.each(allFilters) {
 		for old := range was.each(allFilters) {
@@ -155,8 +158,8 @@ func (f *frontend) newFilters(c *FrontendConfig, pools map[string]*Pool, was *fi
 
 const allFilters = ^uint64(0)
 
-// where returns the set of the entries for which is returns true. t may be nil. With it the constructor of a filter finds
-// its own entries, so that this file need not know the filter.
+// where returns the set of the entries for which is returns true. t may be nil. The constructor of a filter calls where
+// to find its own entries, so that this file need not know every kind of filter.
 func (t *filterTable) where(is func(*route.Filter) bool) (set uint64) {
 	for i := 0; t != nil && i < len(t.entries); i++ {
 		if is(t.entries[i].Filter) {

@@ -6,17 +6,17 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/logformat"
 )
 
-// format is a text with placeholders, in the form that requests need. It is immutable.
+// format is a parsed text with placeholders, for a line of the access log or the value of a header. It is immutable.
 type format struct {
 	parts             logformat.Format
 	headers           []headerPlaceholder
-	local, tls        bool // it shows the address that the client connected to; details of TLS
-	user, certificate bool // it shows these of the client
+	local, tls        bool // whether the format shows the address that the client connected to, and TLS details
+	user, certificate bool // whether the format shows the client's user name, and its certificate
 }
 
 type headerPlaceholder struct {
 	name  []byte
-	whole bool // commas do not separate values
+	whole bool // show the whole value, not only the part after the last comma
 }
 
 func newFormat(text string, use logformat.Use) (*format, error) {
@@ -37,7 +37,7 @@ type formattedHeader struct {
 	value       *format
 }
 
-// newFormattedHeaders expects lines that have been checked.
+// newFormattedHeaders parses pairs of a header name and a format. The formats must be valid.
 func newFormattedHeaders(lines [][2]string, use logformat.Use) (all []formattedHeader) {
 	for _, l := range lines {
 		f, _ := newFormat(l[1], use)

@@ -10,12 +10,12 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
-// This file finds the values for formats: of the access log, and of headers.
+// This file finds the values for the placeholders in the formats of the access log and of headers.
 
 var ownPID = os.Getpid()
 
-// appendHeaders appends the values of the request's headers that a format names, each with a line feed and cut at
-// limit.
+// appendHeaders appends the value of each request header that f names. Each value is cut to limit bytes, and followed
+// by a line feed.
 func (x *exchange) appendHeaders(dst []byte, f *format, limit int) []byte {
 	for _, h := range f.headers {
 		var value []byte
@@ -32,7 +32,8 @@ func (x *exchange) appendHeaders(dst []byte, f *format, limit int) []byte {
 	return dst
 }
 
-// details returns what a format needs beyond an entry, except for headers. It asks only for what the format shows.
+// details returns the values that f needs and an accesslog.Entry lacks, except for headers (see appendHeaders). The
+// local address and the TLS state are looked up only if f shows them.
 func (x *exchange) details(f *format) accesslog.Details {
 	d := accesslog.Details{Node: x.w.host, PID: ownPID}
 	c := x.c.connection()
@@ -60,7 +61,8 @@ func (x *exchange) client() netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom16(x.c.peer).Unmap(), x.c.port)
 }
 
-// setFormatted makes changes set the headers whose values have formats.
+// setFormatted fills in the format of each header, and adds the header to changes. If a format shows a user or a
+// certificate that the client does not have, its header is removed instead.
 func (x *exchange) setFormatted(changes *http1.Fields, headers []formattedHeader, request bool) {
 	if len(headers) == 0 {
 		return
@@ -81,7 +83,9 @@ func (x *exchange) setFormatted(changes *http1.Fields, headers []formattedHeader
 	}
 	x.identify(&e)
 	for _, h := range headers {
-		if h.value.user && e.User == "" || h.value.certificate && e.Certificate == nil {
+		lacksUser := h.value.user && e.User == ""
+		lacksCertificate := h.value.certificate && e.Certificate == nil
+		if lacksUser || lacksCertificate {
 			changes.Remove(h.lower)
 			continue
 		}

@@ -27,23 +27,25 @@ type forwardAuth struct {
 	client  subrequester
 	running atomic.Int32
 
-	userHeader string // "": the service names no user
+	userHeader string // the header in which the service names the user; "" if there is none
 }
 
 // signInResult is the decision of the service.
 type signInResult struct {
-	request  *http1.Fields     // changes of the request, if it may pass
-	response *http1.Fields     // cookies if it may pass, else the headers of the refusal
-	refusal  *http1.LocalReply // nil: it may pass
+	request  *http1.Fields     // the changes to the request's headers, if the request may pass
+	response *http1.Fields     // the service's cookies if the request may pass, or else the headers of the refusal
+	refusal  *http1.LocalReply // nil: the request may pass
 
 	user   string
-	fields []signInField // what request adds
+	fields []signInField // the header lines that the service adds to the request
 }
 
 // signInField is a header line from a sign-in service.
 type signInField struct {
 	name, value []byte
-	item        bool // it repeats one item of a list, for conditions
+	// item marks an extra field that holds one item of a comma-separated value, so that conditions can match the items
+	// one by one. It is not a header line of its own.
+	item bool
 }
 
 func signInFields(lines [][2]string) (all []signInField) {
@@ -59,7 +61,7 @@ func signInFields(lines [][2]string) (all []signInField) {
 	return all
 }
 
-// sets reports whether an app could take name for a header of this service.
+// sets reports whether name is one of the headers that this service sets, in any spelling that an app treats as equal.
 func (a *forwardAuth) sets(name []byte) bool { return route.IdentityHeaders(a.Headers).Contains(name) }
 
 // maxSignInSilence is how long a backend of the service may take before another one is asked, too.
@@ -91,7 +93,7 @@ func (a *forwardAuth) ask(s *subrequest) (signInResult, error) {
 }
 
 func (a *forwardAuth) granted(h textproto.MIMEHeader) (r signInResult, err error) {
-	remove, _ := http1.NewEdit(http1.Edit{Remove: a.Headers}, true) // it was checked
+	remove, _ := http1.NewEdit(http1.Edit{Remove: a.Headers}, true) // newFilterTable has already accepted these names
 	lines := headerLines(h, a.Headers...)
 	add, err := http1.NewEdit(http1.Edit{Add: lines}, true)
 	if err != nil {
@@ -142,14 +144,15 @@ func dropHopByHop(h textproto.MIMEHeader) {
 	}
 }
 
-// isCredential reports whether clients prove who they are with this header. Other headers from a sign-in service
-// only claim it.
+// isCredential reports whether clients prove who they are with this header. The other headers that a sign-in service
+// sets only state an identity, without proof.
 func isCredential(name string) bool {
 	return strings.EqualFold(name, "authorization") || strings.EqualFold(name, "cookie")
 }
 
-// withholds reports whether a header of the client is kept from the service: it is ours to set, or it would make
-// the response depend on the client's cache or codings.
+// withholds reports whether a client's header is left out of the request to the sign-in service. That is so if only the
+// proxy or the service may set the header, or if it would make the response depend on the client's cache or content
+// codings.
 func (a *forwardAuth) withholds(name string) bool {
 	switch name = strings.ReplaceAll(strings.ToLower(name), "_", "-"); name {
 	case "host", "expect", "range", "accept-encoding", "proxy", "forwarded", "x-real-ip":

@@ -18,7 +18,7 @@ const (
 
 // Bounds of FrontendConfig.
 const (
-	MaxTrusted = 100 // in all versions; this one takes [route.MaxNetworks]
+	MaxTrusted = 100 // trusted networks that every version accepts; this version accepts [route.MaxNetworks]
 	MaxVia     = 64  // bytes
 )
 
@@ -57,7 +57,8 @@ func (t *forwardedHeaders) trusts(a netip.Addr) bool {
 	return t.trusted.Contains(a)
 }
 
-// redirectsAll reports whether RedirectHTTPS leaves no request, since no proxy in front can have ended TLS.
+// redirectsAll reports whether RedirectHTTPS redirects every request. That is so if no proxy in front is trusted,
+// because only such a proxy could report that the client has used TLS.
 func (c *FrontendConfig) redirectsAll() bool {
 	return c.RedirectHTTPS != 0 && len(c.Trusted)+len(c.AcceptProxy) == 0
 }
@@ -147,7 +148,7 @@ func parameter(element []byte, name string) []byte {
 	return nil
 }
 
-// hopAddr reads an address, which some write with a port: 192.0.2.1:4711, [2001:db8::1]:4711.
+// hopAddr parses an IP address. Some proxies write it with a port: 192.0.2.1:4711, [2001:db8::1]:4711.
 func hopAddr(b []byte) (netip.Addr, bool) {
 	b = bytes.Trim(b, " \t")
 	if inside, isIPv6 := bytes.CutPrefix(b, []byte("[")); isIPv6 {
@@ -158,7 +159,7 @@ func hopAddr(b []byte) (netip.Addr, bool) {
 	if len(b) == 0 || bytes.IndexByte(b, '%') >= 0 {
 		return netip.Addr{}, false
 	}
-	a, err := netip.ParseAddr(unsafe.String(&b[0], len(b))) // which keeps it in the error only
+	a, err := netip.ParseAddr(unsafe.String(&b[0], len(b))) // safe: only the discarded error refers to the string
 	return a.Unmap(), err == nil
 }
 
@@ -173,11 +174,13 @@ var (
 	forwardedProto = []byte("x-forwarded-proto")
 )
 
-// scheme returns protoHTTP or protoHTTPS, as a trusted proxy names it in f, or nil if it names neither. Of the two
-// headers, the one that names the client's address comes first: see source.
+// scheme returns protoHTTP or protoHTTPS, as a trusted proxy names it in f, or nil if it names neither. If both
+// X-Forwarded-Proto and Forwarded name a scheme, X-Forwarded-Proto wins, unless backends get only Forwarded. source
+// makes the same choice for the address.
 func (t *forwardedHeaders) scheme(f route.Fields) []byte {
 	first, second := schemeInXForwarded(f), t.schemeInForwarded(f)
-	if first == nil || second != nil && t.standard && !t.xForwarded {
+	onlyStandard := t.standard && !t.xForwarded
+	if first == nil || second != nil && onlyStandard {
 		return second
 	}
 	return first
@@ -193,8 +196,9 @@ func schemeInXForwarded(f route.Fields) []byte {
 	return nil
 }
 
-// schemeInForwarded reads the elements of Forwarded from the last one back to that of the client. Those before it
-// are the client's own claims.
+// schemeInForwarded returns the scheme in Forwarded. It reads the elements backwards, and stops after the first one
+// that does not name a trusted proxy, since that element names the client. The client could have forged any earlier
+// element.
 func (t *forwardedHeaders) schemeInForwarded(f route.Fields) (scheme []byte) {
 	for i := f.NumFields() - 1; i >= 0; i-- {
 		name, list := f.Field(i)
@@ -213,7 +217,8 @@ func (t *forwardedHeaders) schemeInForwarded(f route.Fields) (scheme []byte) {
 	return scheme
 }
 
-// knownScheme also reads the schemes of WebSockets, which some proxies send for an upgrade.
+// knownScheme returns protoHTTP or protoHTTPS for s, or nil. It also accepts "ws" and "wss", which some proxies send
+// for a WebSocket upgrade.
 func knownScheme(s []byte) []byte {
 	switch {
 	case bytes.EqualFold(s, protoHTTPS), bytes.EqualFold(s, []byte("wss")):

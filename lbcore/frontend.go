@@ -13,34 +13,34 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/limit"
 )
 
-// frontend is one configured frontend. Its life begins with the SetFrontends that brings its name. After the
-// one that leaves it out, its life ends with its last connection.
+// frontend is one configured frontend. It is created by the first SetFrontends that names it. Once a later SetFrontends
+// leaves it out, it lives on until its last connection ends.
 type frontend struct {
 	name    string
 	view    atomic.Pointer[frontendView]
-	retired atomic.Bool // responses carry Connection: close
+	retired atomic.Bool // SetFrontends has left it out, so its responses carry Connection: close
 	slots   []frontendSlot
 	onRoom  func() // makes the loops accept again
 
-	waiting atomic.Bool  // a loop accepts no more until there is room
+	waiting atomic.Bool  // a loop has stopped accepting because of MaxConn, and waits for notifyRoom
 	conns   *limit.Conns // open connections by source
 
 	handshakeLog handshakeLog
 	refusalLog   logLimiter
 
-	// For the sources' rates; guarded by Proxy.mu.
-	buckets    *limit.Buckets // nil: there are none
-	tableSize  int            // how many sources the configuration wants to be remembered
-	lastRateID uint32         // how many rates of rules have a number
+	// The state of the rate limits by source. Proxy.mu guards it.
+	buckets    *limit.Buckets // the token buckets; nil if there are none
+	tableSize  int            // the configured number of sources to remember
+	lastRateID uint32         // the last ID given to the rate limit of a rule or filter
 }
 
-// frontendView is immutable.
+// frontendView is the configuration of a frontend in the form that the loops read. It is immutable.
 type frontendView struct {
 	logLine       *format // AccessLog.Line; nil: there is none
 	cfg           FrontendConfig
 	limits        http1.Limits
 	forwarded     forwardedHeaders
-	vouched       vouchedHeaders           // by all frontends
+	vouched       vouchedHeaders           // the headers that apps trust because some frontend sets them
 	responseEdits *http1.Fields            // set on every final response
 	pool          *Pool                    // nil: no such pool
 	rules         *ruleset                 // nil: none
@@ -50,10 +50,10 @@ type frontendView struct {
 	byName        map[string]*frontendView // views by server name; nil: there are no such routes
 
 	compress *compress.Rule // nil: responses are not compressed
-	filters  filterChain    // of requests that match no rule
+	filters  filterChain    // the filters for requests that match no rule
 }
 
-// frontendSlot is a loop's own part of a frontend.
+// frontendSlot holds one loop's counters for a frontend.
 type frontendSlot struct {
 	accepted, requests, retries, bytesIn, bytesOut atomic.Uint64
 	responses                                      [6]atomic.Uint64
@@ -100,8 +100,8 @@ func (f *frontend) configure(cfg FrontendConfig, pools map[string]*Pool, vouched
 	f.notifyRoom() // the limit may be higher now
 }
 
-// hasRoom reports whether one more connection is within MaxConn. Loops that look at the same time may each find
-// the last place.
+// hasRoom reports whether one more connection is within MaxConn. The limit is not exact: loops that call hasRoom at the
+// same time may each take the last free place.
 func (f *frontend) hasRoom() bool {
 	maximum := f.view.Load().cfg.MaxConn
 	return maximum == 0 || f.open() < int64(maximum)
@@ -115,8 +115,8 @@ func (f *frontend) open() (n int64) {
 	return n
 }
 
-// notifyRoom must be called AFTER a place has become free. A loop notes that it waits BEFORE it looks for the
-// last time. So no wake-up is lost.
+// notifyRoom wakes the loops that wait for room within MaxConn. Call it AFTER a place has become free. A loop sets
+// f.waiting BEFORE its last call of hasRoom, so no wake-up is lost.
 func (f *frontend) notifyRoom() {
 	if f.waiting.Load() && f.waiting.Swap(false) {
 		f.onRoom()
@@ -192,7 +192,7 @@ type Mode string
 // The modes of a frontend.
 const (
 	ModeHTTP Mode = "http" // requests (the default)
-	ModeTCP  Mode = "tcp"  // each client connection gets one to a backend, and bytes are passed on both ways
+	ModeTCP  Mode = "tcp"  // each client connection gets its own backend connection; bytes pass both ways
 )
 
 // SNIRoute sends connections to a pool by the server name in their TLS ClientHello. TLS is not terminated: the
@@ -256,7 +256,8 @@ func (c *FrontendConfig) serverSpeaksFirst() bool {
 // readsHello reports whether the first bytes of a connection choose its pool.
 func (c *FrontendConfig) readsHello() bool { return len(c.SNI) > 0 || c.PlainPool != "" }
 
-// withoutTLS is the key in frontendView.byName for FrontendConfig.PlainPool. No server name has upper case.
+// withoutTLS is the key in frontendView.byName for FrontendConfig.PlainPool. It cannot collide with a server name,
+// since those keys are in lower case.
 const withoutTLS = "PLAIN"
 
 // newView makes a frontend's view, except for its routes by name.
@@ -272,10 +273,10 @@ func newView(name string, cfg FrontendConfig, pools map[string]*Pool) *frontendV
 			Body:   cfg.maxBodyLimit(),
 		},
 	}
-	v.responseEdits, _ = http1.NewFields(cfg.ResponseHeaders) // they were checked before
-	v.compress, _ = cfg.Compression.rule()                    // so was this
+	v.responseEdits, _ = http1.NewFields(cfg.ResponseHeaders) // withDefaults has validated the headers
+	v.compress, _ = cfg.Compression.rule()                    // and the compression
 	if line := cfg.AccessLog.Line; line != "" {
-		v.logLine, _ = newFormat(line, logformat.InLog) // and this
+		v.logLine, _ = newFormat(line, logformat.InLog) // withDefaults has validated the format
 	}
 	if cfg.TLS != nil {
 		v.tls = newTLSServer(name, cfg.TLS, cfg.protocols())
@@ -284,7 +285,8 @@ func newView(name string, cfg FrontendConfig, pools map[string]*Pool) *frontendV
 	return v
 }
 
-// maxBodyLimit returns the limit of a body before it is known which rule its request matches; 0: there is none.
+// maxBodyLimit returns the largest body limit of the frontend and its rules, or 0 for no limit. It applies until the
+// request's rule is known.
 func (c *FrontendConfig) maxBodyLimit() int64 {
 	maximum := c.Limits.Body
 	for i := range c.Rules {
@@ -340,18 +342,18 @@ func (v *frontendView) expectsProxyHeader(peer netip.Addr) bool {
 	return slices.ContainsFunc(v.cfg.AcceptProxy, func(p netip.Prefix) bool { return p.Contains(peer) })
 }
 
-// rateMeter measures how long a client has made us wait. Each byte that it sends or takes pays for some of that
-// time, at the lowest allowed rate. Time in which we waited for others does not count. Payment only reduces the
-// debt: a client that was fast may not be slower afterwards.
+// rateMeter enforces Limits.MinRate. The time that the proxy spends waiting for the client adds to a debt, lag. Each
+// byte that the client sends or receives pays off the time that a byte takes at the minimum rate. Time spent waiting
+// for others does not count. The debt never falls below zero, so a fast client earns no credit for being slow later.
 type rateMeter struct {
-	lag     time.Duration // the client is given up when it exceeds Timeouts.Client
+	lag     time.Duration // the debt; the proxy gives up on the client when lag exceeds Timeouts.Client
 	since   time.Duration // when advance was called last
-	moved   int           // bytes since then
-	waiting bool          // the client was waited for since then
+	moved   int           // the bytes sent or received since that call
+	waiting bool          // the proxy has been waiting for the client since that call
 }
 
-// advance brings spent up to date. waiting says whether the client is waited for from now on. rate is
-// Limits.MinRate.
+// advance brings lag up to date. waiting says whether the proxy waits for the client from now on. rate is
+// Limits.MinRate; if it is negative, any byte pays off the whole debt.
 func (s *rateMeter) advance(now time.Duration, waiting bool, rate int) {
 	if s.waiting {
 		s.lag += now - s.since

@@ -6,16 +6,17 @@ import (
 	"slices"
 )
 
-// maglevSize is the number of places in a table (a prime). Each share is exact to one place, so to a hundredth for up
-// to about 600 hosts.
+// maglevSize is the number of entries in a table, and must be prime. Each host's share is exact to within one entry,
+// which is 1% for up to about 600 hosts.
 const maglevSize = 65537
 
-// maglev is a table that gives each key a host (Eisenbud et al., "Maglev", NSDI 2016, 3.4), in proportion to the
-// weights, and then one of that host's backends. Ports and IDs play no part in the choice of the host, so pools of the
-// same hosts agree. When other hosts come or go, nearly every key keeps its backend. The table is immutable, and
-// the same on all balancers that see the same backends. The checkers make it, so it costs a loop nothing.
+// maglev is a table that maps each key to a host (Eisenbud et al., "Maglev", NSDI 2016, 3.4), in proportion to the
+// weights, and then to one of that host's backends. Ports and IDs play no part in the choice of the host, so pools with
+// the same hosts choose the same host for a key. When other hosts come or go, nearly every key keeps its backend. The
+// table is immutable, and the same on all balancers that see the same backends. Pool.publish builds it outside the
+// loops, so building it delays no request.
 type maglev struct {
-	list    []*Backend // its backends
+	list    []*Backend // the backends that get requests
 	hosts   []hashHost // sorted by name
 	entries []int32    // indexes in hosts
 	weight  int        // the sum of all weights in list
@@ -27,13 +28,14 @@ type hashHost struct {
 	seats []seat
 }
 
-// seat is a backend's claim to some keys of its host. A backend that is out for a time keeps its seat, and passes the keys
-// on. Otherwise its host would lose keys, among them those of the backends that still serve.
+// seat is a backend's claim to some of its host's keys. A backend that is down or draining keeps its seat, and its keys
+// go to their second choice (see Hash.Pick). Without the seat, the host would lose weight and therefore keys, among
+// them keys of its backends that still serve.
 type seat struct {
 	b      *Backend
 	id     uint64  // a hash of the backend's ID
 	weight float64 // as configured
-	takes  float64 // the part of these keys that it takes: 0 while it is out, and less than 1 while it starts slowly
+	takes  float64 // the fraction of the seat's keys that b serves: 0 if down or draining, below 1 in slow start
 }
 
 // hashName returns the name under which the hash knows the backend's host.
@@ -41,10 +43,11 @@ func (b *Backend) hashName() string {
 	if b.socket != "" {
 		return b.id
 	}
-	return b.addr.Addr().Unmap().WithZone("").String() // each balancer has its own names for its interfaces
+	return b.addr.Addr().Unmap().WithZone("").String() // a zone names an interface, and these names differ between balancers
 }
 
-// newMaglev makes the table for the backends in list. out are those that would be in it if they were up and did not drain.
+// newMaglev makes the table for the backends in list. out has the backends that would be in list if they were up and
+// not draining.
 func newMaglev(list, out []*Backend) *maglev {
 	t := &maglev{list: list}
 	seats := make(map[string][]seat, len(list))
@@ -68,7 +71,7 @@ func newMaglev(list, out []*Backend) *maglev {
 	return t
 }
 
-// fill lets the hosts claim the places in turns.
+// fill lets the hosts take turns at claiming the entries of the table.
 func (t *maglev) fill() {
 	type claimant struct {
 		at, skip     uint64
@@ -85,7 +88,7 @@ func (t *maglev) fill() {
 	for left := maglevSize; ; {
 		for i := range claimants {
 			c := &claimants[i]
-			if c.owed += c.weight; c.owed < maximum { // lighter hosts claim places less often
+			if c.owed += c.weight; c.owed < maximum { // hosts of lower weight claim entries less often
 				continue
 			}
 			c.owed -= maximum
@@ -100,8 +103,8 @@ func (t *maglev) fill() {
 	}
 }
 
-// weigh returns the host's weight. If all its backends start slowly, the host as a whole does, so weigh raises the parts
-// that they take until the first of them passes no keys on.
+// weigh returns the host's weight. If all its backends are in slow start, the host's weight is reduced instead of
+// theirs: weigh scales up the takes of the seats until the largest is 1, and scales the weight down by the same factor.
 func (h *hashHost) weigh() int {
 	var sum, most float64
 	for _, s := range h.seats {
@@ -113,7 +116,7 @@ func (h *hashHost) weigh() int {
 	return max(int(math.Round(sum*most)), 1)
 }
 
-// lookup returns the backend of a key, or nil if that backend passes the key on.
+// lookup returns the backend of a key. It returns nil if that backend does not serve the key now: see seat.takes.
 func (t *maglev) lookup(key uint64) *Backend {
 	seats := t.hosts[t.entries[key%maglevSize]].seats
 	best := &seats[0]
@@ -152,7 +155,7 @@ func rendezvous(avail []*Backend, key uint64) *Backend {
 	return best
 }
 
-// outOf returns the backends that get no requests now, but are of the same kind as those that do.
+// outOf returns the backends that get no requests now, but belong to the tier in use (regular or backup).
 func (t *tiers) outOf(all []*Backend) []*Backend {
 	serves := make(map[*Backend]bool, len(t.avail))
 	for _, b := range t.avail {

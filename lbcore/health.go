@@ -10,15 +10,17 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
-// health decides what a pool believes about one backend. It is pure: it has no clock and no lock. The checker owns it.
+// health is the state machine that decides whether one backend is up, suspect or down. It has no clock and no lock. The
+// checker owns it.
 //
-// The rule is to suspect quickly, and to condemn slowly. A dead host is silent, but so are a lost packet, a paused
-// machine and a busy app. So a short silence only makes a backend suspect, which costs nothing if it is wrong: new
-// requests prefer other backends, and a repeatable request that was never acknowledged may follow them. What cannot be
-// undone waits until the backend is down: moving a sticky client, ending a session, choosing another writer.
+// The rule is to suspect a backend quickly, and to declare it down slowly. A dead host is silent, but a lost packet, a
+// paused machine or a busy app also cause silence. So a short silence only makes a backend suspect, which costs nothing
+// if it is wrong: new requests prefer other backends, and a repeatable request that was never acknowledged may move to
+// another backend. Steps that cannot be undone wait until the backend is down: moving a sticky client, ending a
+// session, or choosing another writer (the one backend, such as a primary database, that takes the writes).
 //
-// Only checks count a silence towards fall. They follow one another, so it takes fall timeouts, however many requests
-// have met it.
+// Only the timeouts of checks count towards fall; those of requests do not. Checks run one after another, so a silent
+// backend goes down after fall timeouts, however many requests are waiting for it.
 //
 // A backend that refuses a request's connection is suspect too, since its app may be restarting. It is checked often, so
 // that it is used as soon as it is back. It goes down only after the time that fall regular checks would take, or
@@ -33,8 +35,8 @@ import (
 type health struct {
 	rise, fall int
 	up         bool
-	suspect    bool // only while it is up
-	wasUp      bool // has ever been up, so rise counts from now on
+	suspect    bool // can be true only while up is true
+	wasUp      bool // the backend has been up before, so it needs rise passes to come back, not just one
 	streak     int  // passes in a row while down, failures while up
 
 	passTook time.Duration // the duration of the last check that passed
@@ -62,12 +64,14 @@ func evidenceOf(err error) evidence {
 	return refused
 }
 
-// isSilence reports whether an error says only that no answer has come. A host that does not answer ARP is "unreachable".
+// isSilence reports whether an error says only that no answer has come. That includes EHOSTUNREACH, which the kernel
+// reports when a host does not answer ARP.
 func isSilence(err error) bool {
 	return check.FailureOf(err).Cause == check.CauseTimeout || errors.Is(err, syscall.EHOSTUNREACH)
 }
 
-// isRefusal reports whether an attempt to connect has found that nothing listens. An app removes its Unix socket.
+// isRefusal reports whether an attempt to connect has found that nothing listens. That includes ENOENT, since an app
+// removes its Unix socket when it stops.
 func isRefusal(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ENOENT)
 }
@@ -101,7 +105,7 @@ func (h *health) observe(e evidence) (changed bool) {
 	return true
 }
 
-// advance lets time pass, before the result of a check is observed.
+// advance ends the backend's time to restart if that has run out. Call it before observing the result of a check.
 func (h *health) advance(now time.Duration) {
 	if h.outage.restarting && now >= h.outage.restartBy {
 		h.condemn()
@@ -125,7 +129,8 @@ func (h *health) needed() int {
 // minCheckLate outlasts one lost SYN, which TCP sends again after a second.
 const minCheckLate = 1200 * time.Millisecond
 
-// checkLateAfter returns the age at which a check is late. A backend whose checks are always slow is not suspect.
+// checkLateAfter returns the age at which a check is late. That age grows with the duration of the last good check, so
+// that a backend whose checks are always slow does not become suspect.
 func (h *health) checkLateAfter() time.Duration { return max(minCheckLate, 3*h.passTook) }
 
 // interval returns the time from this check to the next.
@@ -141,8 +146,8 @@ func (h *health) interval(c *CheckConfig) time.Duration {
 	return c.Interval
 }
 
-// resetFailures forgets failed checks that were not the backend's fault. A backend that is up then goes down only
-// after fall new failures. One that is down counts as new.
+// resetFailures forgets failed checks that were not the backend's fault. A backend that is up then goes down only after
+// fall new failures. A backend that is down counts as new, so one pass brings it up.
 func (h *health) resetFailures() {
 	h.streak = 0
 	if !h.up {
@@ -151,13 +156,15 @@ func (h *health) resetFailures() {
 }
 
 const (
-	// restartInterval is the pace of the checks of a backend that may be restarting.
+	// restartInterval is the time between the checks of a backend that may be restarting.
 	restartInterval = 100 * time.Millisecond
-	// maxRestartTime bounds how long that goes on, and how long a request waits for it.
+	// maxRestartTime bounds how long these frequent checks go on, and how long a request waits for a restart.
 	maxRestartTime = 10 * time.Second
-	// probation is how long an app must keep its port open if it has lost it twice in one outage.
+	// probation is how long an app must keep its port open before a good check counts, if it has closed the port twice
+	// in one outage.
 	probation = time.Second
-	// lastHopeTime is how long HAProxy's default checks take at most. The last hope of a pool has twice its time, up to this.
+	// lastHopeTime is the longest that HAProxy's default checks need to take a backend down. The last usable backend of
+	// a pool (see lastHope) gets twice the usual time to restart, up to lastHopeTime.
 	lastHopeTime = 6 * time.Second
 )
 
@@ -165,20 +172,23 @@ const (
 // crash, again and again. It ends when the app answers, or has refused nothing for a while. Times are on the checker's clock.
 type outage struct {
 	begun       bool
-	first, last time.Duration // refusals
-	received    uint64        // Backend.received at the last one
+	first, last time.Duration // the times of the first and the last refusal
+	received    uint64        // Backend.received at the last refusal; if that has grown, the app has answered since
 
-	// A refused request gives the app time to restart: it is checked often, and no failure counts.
+	// When an app refuses a request, it gets time to restart. During that time restarting is true: the backend is
+	// checked often, and failed checks do not count.
 	restarting bool
-	restartBy  time.Duration // 0: it has not had that time yet
-	relapsed   bool          // it has had that time before
+	restartBy  time.Duration // when the time to restart ends; 0 if the app has had none in this outage
+	relapsed   bool          // the app has been given time to restart more than once in this outage
 }
 
+// lasts reports whether the outage is still going on. received is the current value of Backend.received.
 func (o outage) lasts(now time.Duration, received uint64) bool {
 	return o.restarting || o.begun && received == o.received && now-o.last <= maxRestartTime
 }
 
-// onProbation reports whether a check that passes does not count yet.
+// onProbation reports whether a good check must be ignored for now. That is so if the app is restarting again in the
+// same outage, refused a connection less than probation ago, and has answered no request since.
 func (o outage) onProbation(now time.Duration, received uint64) bool {
 	return o.restarting && o.relapsed && received == o.received && now-o.last < probation
 }
@@ -196,9 +206,9 @@ type stake uint8
 
 const (
 	othersServe  stake = iota
-	lastHope           // they only get errors, since all other backends are down or suspect
-	newWriter          // a backup gets their sessions, or these are closed
-	urgentBackup       // a backup gets their sessions, which fail until then, since they do not wait for that long
+	lastHope           // its clients get only errors, since all other backends are down or suspect
+	newWriter          // its clients' sessions move to a backup, or are closed
+	urgentBackup       // like newWriter, but new sessions fail until a backup takes over, as their retries end too soon
 )
 
 func (v *poolView) stakeIn(b *Backend) stake {
@@ -226,12 +236,13 @@ func (c *CheckConfig) restartTime(s stake) time.Duration {
 	return min(d, maxRestartTime)
 }
 
-// timeOf returns how long so many regular checks of a failing backend take.
+// timeOf returns how long the given number of regular checks take while a backend is failing.
 func (c *CheckConfig) timeOf(checks int) time.Duration {
 	return time.Duration(checks) * cmp.Or(c.FastInterval, c.Interval)
 }
 
-// beginRestart gives a backend that has refused a request its time to restart, and reports whether that is news.
+// beginRestart gives a backend that has refused a request its time to restart. It does nothing and returns false if the
+// backend is down or already restarting.
 func (h *health) beginRestart(now, lastCheck time.Duration, c *CheckConfig, s stake) bool {
 	o := &h.outage
 	if !h.up || o.restarting {
@@ -240,7 +251,7 @@ func (h *health) beginRestart(now, lastCheck time.Duration, c *CheckConfig, s st
 	nextCheck := max(now, lastCheck+h.interval(c))
 	h.suspect, o.restarting = true, true
 	o.relapsed = o.restartBy != 0
-	knownFor := min(now-o.first, c.timeOf(h.streak)) // by regular checks
+	knownFor := min(now-o.first, c.timeOf(h.streak)) // how long regular checks have already seen the outage
 	o.restartBy = now - knownFor + c.restartTime(s)
 	switch s {
 	case urgentBackup:
@@ -256,16 +267,17 @@ func (h *health) beginRestart(now, lastCheck time.Duration, c *CheckConfig, s st
 const (
 	// hedgeAfter is when a connection attempt is late. A second one then begins, to another backend.
 	hedgeAfter = 50 * time.Millisecond
-	// maxHedgeAfter is when TCP sends the SYN again.
+	// maxHedgeAfter bounds the delay of that second attempt. After a second, TCP itself sends the SYN again.
 	maxHedgeAfter = time.Second
-	// maxGuessedHedgeAfter is enough for a backend on another continent.
+	// maxGuessedHedgeAfter bounds the delay while the backend's round trip is only a guess. It is enough for a backend
+	// on another continent.
 	maxGuessedHedgeAfter = 400 * time.Millisecond
 	// unackedAfter is when the acknowledgement of a request is late.
 	unackedAfter = 60 * time.Millisecond
-	// repeatAfter is when such a request leaves a silent backend. TCP has sent it again by then, so one lost packet does
-	// not make it run twice.
+	// repeatAfter is when an unacknowledged request moves from a silent backend to another one. TCP has retransmitted
+	// the request by then, so one lost packet does not make it run twice.
 	repeatAfter = 250 * time.Millisecond
-	// stuckAfter is when it leaves a backend that answers on other connections.
+	// stuckAfter is when an unacknowledged request moves away from a backend that still answers on other connections.
 	stuckAfter = time.Second
 )
 
@@ -277,15 +289,15 @@ func hedgeDelayFor(handshake time.Duration) time.Duration {
 // unackedRequest is a request that its backend's host has not acknowledged.
 type unackedRequest struct {
 	waited, rtt time.Duration
-	silent      bool // the backend is suspect, and has sent nothing on any connection since
-	mustStay    bool // its client sticks to the backend, or all others are suspect too
+	silent      bool // the backend is suspect or gone, and has sent nothing on any connection since the request
+	mustStay    bool // the client sticks to this backend, or all other backends are suspect too
 }
 
 func (r unackedRequest) lateAt() time.Duration { return max(unackedAfter, 2*r.rtt+unackedAfter/2) }
 
 func (r unackedRequest) repeatAt() time.Duration { return repeatAfter + 4*r.rtt }
 
-// leaves reports whether it should go to another backend, if it may be repeated.
+// leaves reports whether the request should move to another backend, provided that it may be repeated.
 func (r unackedRequest) leaves() bool {
 	switch {
 	case r.mustStay:
@@ -296,7 +308,7 @@ func (r unackedRequest) leaves() bool {
 	return r.waited >= stuckAfter+8*r.rtt
 }
 
-// recheckIn returns when to judge it again.
+// recheckIn returns how long to wait before looking at the request again.
 func (r unackedRequest) recheckIn() time.Duration {
 	switch {
 	case r.waited < r.lateAt():
@@ -307,9 +319,10 @@ func (r unackedRequest) recheckIn() time.Duration {
 	return repeatAfter
 }
 
-// hostIsGone reports whether a request that was acknowledged may leave its backend. probes are the keep-alive probes of
-// its connection that have gone unanswered, one a second. A backend that has left its pool without being down has no
-// failed checks to show that the silence lasts, so the probes must do that.
+// hostIsGone reports whether a backend's host counts as dead, so that even a request that it has acknowledged may move
+// to another backend. probes is the number of unanswered keep-alive probes on the request's connection, which are sent
+// once a second. A backend that was removed from its pool without being down needs more probes, since no failed checks
+// confirm its silence.
 func hostIsGone(down bool, probes int) bool {
 	if down {
 		return probes >= 3

@@ -14,11 +14,11 @@ const (
 	// h2MaxOut is how many bytes may wait for a client before we stop reading from it. So a client that does not
 	// take our responses cannot ask for more.
 	h2MaxOut = h2.MaxOut
-	// goAwayTimeout is how long a client that was asked to leave may still open streams, if it does not answer. It
-	// begins anew while the request to leave may wait behind other bytes.
+	// goAwayTimeout is how long a client may still open streams after our GOAWAY, if it does not answer. The time
+	// starts again as long as the GOAWAY may still be queued behind other bytes.
 	goAwayTimeout = time.Second
-	// windowUpdatesFrom is how many bytes of bodies a client must have got to acknowledge them by frames: half of the
-	// usual smallest window.
+	// windowUpdatesFrom is the number of body bytes after which a client can be expected to send WINDOW_UPDATE frames.
+	// It is half of the usual smallest window.
 	windowUpdatesFrom = 32 << 10
 	// resetAfter is how long after an early response the rest of its stream is reset (RFC 9113, 8.1). If the
 	// reset comes together with the response, curl 7.88 reports an error instead of the response.
@@ -34,20 +34,20 @@ type h2session struct {
 	streams    map[*client]struct{}
 	ready      []*client // streams that have more to do
 	pumping    bool
-	queued     bool // will be pumped in this round
+	queued     bool // the loop has been asked to call pump again
 	unparsed   bool // in has bytes that have not been parsed yet
 	readClosed bool // nothing more is read
 
-	lastWrite time.Duration // when the client last took something, or had taken everything
-	delivery  delivery      // since the last write
-	idle      time.Duration // since when it has had no stream
-	partial   time.Duration // since when a header block, or a frame other than DATA, is incomplete; 0: none is
-	goAwayAt  time.Duration // when the client was asked to leave; 0: it was not
-	finalAt   time.Duration // from when on the streams that it opens are not served; 0: not asked, or that has happened
+	lastWrite time.Duration // when the client last received bytes, or had received everything
+	delivery  delivery      // how far the written bytes have been delivered; each write resets it
+	idle      time.Duration // when the last stream ended, or else when the session began
+	partial   time.Duration // since when a header block or a non-DATA frame is incomplete; 0 if nothing is
+	goAwayAt  time.Duration // when the client was asked to leave (GOAWAY); 0 if it was not
+	finalAt   time.Duration // when finishGoAway is due, after which new streams are refused; 0 if it is not pending
 	counted   h2.Stats      // the part of conn's Stats that the frontend's counters include
 
-	// longestTimeout is the longest time that a filter has given a stream since the connection was last idle. It outlasts its
-	// stream, whose last bytes may still be on their way.
+	// longestTimeout is the longest client timeout that a filter has given a stream since the connection was last idle.
+	// It still applies after that stream has ended, since the last bytes of the stream may still be on their way.
 	longestTimeout time.Duration
 
 	late   int // streams to reset at lateAt, because their response ended before the request did
@@ -57,8 +57,9 @@ type h2session struct {
 // startHTTP2 turns the connection into an HTTP/2 one. in has the bytes that were already read from it.
 func (c *client) startHTTP2(in []byte) {
 	v := c.f.view.Load()
-	// Each field counts for 32 bytes more here, and browsers send each cookie as a field of its own. The exact limit is
-	// applied to the request's text, as for HTTP/1.1.
+	// The limit for the header list is twice Limits.Head, because HTTP/2 counts 32 extra bytes for each field, and
+	// browsers send each cookie as a field of its own. The exact limit is applied later, to the HTTP/1.1 text of the
+	// request.
 	t, list := v.cfg.HTTP2, 2*v.cfg.Limits.Head
 	if c.via.h3 != nil {
 		list = h3MaxHead
@@ -85,7 +86,8 @@ func (c *client) startHTTP2(in []byte) {
 	n.current.Add(1)
 }
 
-// http2Of returns the counters for a connection that speaks HTTP/2, or that stands for one of HTTP/3.
+// http2Of returns the counters for an HTTP/2 connection. If the connection is the bridge of an HTTP/3 client (see
+// openBridge), it returns the counters of HTTP/3.
 func (n *frontendSlot) http2Of(via *transport) *http2Counts {
 	if via.h3 != nil {
 		return &n.http3
@@ -96,10 +98,15 @@ func (n *frontendSlot) http2Of(via *transport) *http2Counts {
 // h2cStart is enough of the preface (RFC 9113, 3.4) to tell it from everything else.
 var h2cStart = []byte("PRI * HTTP/2.0")
 
-// detectH2C turns the connection to HTTP/2 if buf, the first bytes of a plain connection, begins like that
-// (RFC 9113, 3.3), and the frontend allows it.
+// detectH2C switches the connection to HTTP/2 if buf, the first bytes of a plain connection, begins with the HTTP/2
+// preface (RFC 9113, 3.3), and the frontend allows that.
 func (c *client) detectH2C(buf []byte, v *frontendView) bool {
-	if !v.cfg.HTTP2.H2C || c.served || c.refused != notRefused || c.via.tls != nil || c.via.stream != nil || !bytes.HasPrefix(buf, h2cStart) {
+	if !v.cfg.HTTP2.H2C {
+		return false
+	}
+	fresh := !c.served && c.refused == notRefused
+	plain := c.via.tls == nil && c.via.stream == nil
+	if !fresh || !plain || !bytes.HasPrefix(buf, h2cStart) {
 		return false
 	}
 	x := c.x
@@ -109,11 +116,13 @@ func (c *client) detectH2C(buf []byte, v *frontendView) bool {
 	return true
 }
 
-// pump sends, reads and sends. It reports whether there may be more to do.
+// pump sends pending output, reads from the client, runs the streams, and sends their output. It reports whether there
+// may be more to do.
 func (h *h2session) pump() bool {
 	h.pumping, h.queued = true, false
 	h.flush()
-	more := h.read() // before the streams that wait fill Out again: while it is full, nothing is read
+	// Read before the waiting streams fill conn.Out again, because read does nothing while conn.Out is full.
+	more := h.read()
 	h.runReady()
 	more = h.flush() || more
 	h.pumping = false
@@ -124,11 +133,15 @@ func (h *h2session) pump() bool {
 		return false
 	case h.readClosed || len(h.streams) == 0 && h.conn.Finished():
 		return h.finish()
-	case !more && c.via.h3 == nil && (len(h.in) > 0 || !h.conn.MessageEnded()): // a client without TCP_NODELAY may be holding the rest back
+	case !more && c.via.h3 == nil && h.midMessage():
+		// A client without TCP_NODELAY may hold back the rest of the message until it gets an ACK.
 		c.w.Acknowledge(int(c.fd))
 	}
 	return more || len(h.ready) > 0
 }
+
+// midMessage reports whether the bytes received so far end anywhere other than at the end of a request.
+func (h *h2session) midMessage() bool { return len(h.in) > 0 || !h.conn.MessageEnded() }
 
 // read takes what the client has sent, once. It reports whether there may be more.
 func (h *h2session) read() bool {
@@ -176,13 +189,15 @@ func (h *h2session) parseFrames() {
 		}
 	}
 	h.in = h.in[:copy(h.in, h.in[taken:])]
-	// For a body, the client has the time that its request gives it. The fourth byte of a frame is its type.
+	// An incomplete frame is subject to the header timeout, unless it is a DATA frame: the request's own timeouts cover
+	// its body. The fourth byte of a frame is its type.
 	cut := len(h.in) > 3 && h.in[3] != byte(http2.FrameData)
+	beganAnotherFrame := taken > 0 && cut && !h.conn.Unfinished() && h.conn.GotSettings()
 	switch unfinished := cut || h.conn.Unfinished() || !h.conn.GotSettings(); {
 	case !unfinished:
 		h.partial = 0
-	case h.partial == 0 || taken > 0 && cut && !h.conn.Unfinished() && h.conn.GotSettings():
-		h.partial = h.c.w.Now() // this is another frame than before
+	case h.partial == 0 || beganAnotherFrame:
+		h.partial = h.c.w.Now()
 	}
 }
 
@@ -220,7 +235,7 @@ func (h *h2session) failed(err *h2.Error) {
 	}
 }
 
-// resume continues streams that waited for a window or for room, as long as there is room.
+// resume continues the streams that waited for a flow-control window or for room in conn.Out, as long as there is room.
 func (h *h2session) resume() {
 	for s := h.conn.Writable(); s != nil; s = h.conn.Writable() {
 		if v, ok := s.Owner.(*client); ok {
@@ -230,7 +245,7 @@ func (h *h2session) resume() {
 	}
 }
 
-// runReady gives each stream that asked for it another turn.
+// runReady runs each stream in h.ready once more, and then the streams that can write again.
 func (h *h2session) runReady() {
 	turn := h.ready
 	h.ready = nil
@@ -242,7 +257,7 @@ func (h *h2session) runReady() {
 	h.resume()
 }
 
-// wake makes the session send what one of its streams has written. again gives v another turn.
+// wake makes the session send what one of its streams has written. If again is true, the stream v is also run again.
 func (h *h2session) wake(v *client, again bool) {
 	if again {
 		h.ready = append(h.ready, v)
@@ -254,8 +269,8 @@ func (h *h2session) wake(v *client, again bool) {
 	h.c.w.Again(h.c.token)
 }
 
-// flush sends the bytes that wait for the client, as far as it takes them. It reports whether they were so many that
-// streams had to wait, and these can go on.
+// flush sends as much of conn.Out as the socket takes. It reports whether conn.Out was full and now has room, so that
+// waiting streams can go on.
 func (h *h2session) flush() (room bool) {
 	c := h.c
 	full := h.conn.Full()
@@ -323,7 +338,8 @@ func (h *h2session) finish() bool {
 	c.closeWrite()
 	c.linger(phaseLinger)
 	if inOrder && h.conn.Sent >= windowUpdatesFrom {
-		// The client sends frames for as long as it reads, even from its own kernel's buffer.
+		// The client goes on sending WINDOW_UPDATE frames while it reads the response, even from its own kernel's
+		// buffer. A closed socket would answer them with a reset, so keep the socket open while they arrive.
 		r := &reprieve{c: c, timeout: max(h.clientTimeout(), lingerTime), minRate: -1}
 		r.begin()
 	}
@@ -336,7 +352,7 @@ func (h *h2session) goAway() {
 		h.goAwayAt = h.c.w.Now()
 		h.c.count().http2Of(h.c.via).leaves.Add(1)
 		if in := h.c.via.h3; in != nil {
-			in.GoAway() // this connection ends with that of the client
+			in.GoAway() // the bridge ends when the client's QUIC connection does
 			return
 		}
 		h.finalAt = h.goAwayAt + goAwayTimeout
@@ -345,13 +361,13 @@ func (h *h2session) goAway() {
 	}
 }
 
-// clientTimeout returns for how long the client may take nothing. A client may pause one response by not reading
-// the connection at all.
+// clientTimeout returns for how long the client may receive nothing. The longest timeout of any stream applies to the
+// whole connection, since a client may pause one response by not reading the connection at all.
 func (h *h2session) clientTimeout() time.Duration {
 	return max(h.c.timeouts().Client, h.longestTimeout)
 }
 
-// stalled reports whether it has taken nothing for that long.
+// stalled reports whether output is waiting, and the client has received nothing for clientTimeout.
 func (h *h2session) stalled() bool {
 	if !h.pending() {
 		return false
@@ -363,7 +379,8 @@ func (h *h2session) stalled() bool {
 	return now >= h.lastWrite+h.clientTimeout()
 }
 
-// finishGoAway refuses further streams, unless the client may not know yet that it should leave.
+// finishGoAway sends the final GOAWAY, which refuses further streams. It postpones that while the first GOAWAY may not
+// have reached the client yet.
 func (h *h2session) finishGoAway() {
 	now := h.c.w.Now()
 	underWay := h.pending() || loop.SendQueueOf(int(h.c.fd)).Undelivered > 0
@@ -408,7 +425,8 @@ func (h *h2session) arm() {
 // expired is called when the client took too long.
 func (h *h2session) expired() {
 	c, t, now := h.c, h.c.timeouts(), h.c.w.Now()
-	stalled := h.stalled() // the resets below have not been offered to the client yet
+	// Check for a stall first. The resets below add output that the client has had no chance to receive yet.
+	stalled := h.stalled()
 	if h.late > 0 && now >= h.lateAt {
 		h.conn.ResetLate(h.late)
 		h.late = 0
@@ -474,13 +492,13 @@ type h2stream struct {
 	h *h2session
 	s *h2.Stream
 
-	code http2.ErrCode // the backend's code, which is passed on to the client; 0: none
+	code http2.ErrCode // the code of the backend's reset, to be passed on to the client; 0 if there is none
 	sent uint64        // conn.Sent at the start, or at the last call of starvedByOthers
-	all  *streamClient // the memory that this is a part of
+	all  *streamClient // the struct that embeds this h2stream; end returns it for reuse
 }
 
-// streamClient is a client with everything that belongs to it, in one piece of memory. It serves one stream
-// after the other.
+// streamClient holds the client, transport and h2stream of one stream in a single allocation. The loop reuses it for
+// later streams.
 type streamClient struct {
 	client
 	transport
@@ -527,7 +545,8 @@ func (c *client) resetAtClose() {
 	}
 }
 
-// readStream is client.read for a stream. Its bytes were counted when they came.
+// readStream is client.read for a stream. It adds nothing to the frontend's byte counter, since the connection counted
+// the bytes when they arrived.
 func (c *client) readStream(buf []byte) (n int, ok bool) {
 	s := c.via.stream.s
 	n = s.Read(c.w.Now(), buf)
@@ -551,16 +570,18 @@ func (c *client) writeStream(buf []byte) int {
 	return n
 }
 
-// readLimit returns how much to read from the backend for this stream: a little more than it can send now. The rest
-// makes the exchange wait for the client, perhaps for long, and fits a small buffer.
+// readLimit returns how much to read from the backend for this stream: a little more than the stream can send now. The
+// excess stays unsent, which makes the exchange wait for the client. That wait may be long, so the excess is kept small
+// enough for a small buffer.
 func (t *h2stream) readLimit() int { return t.s.Available() + smallBuffer/2 }
 
-// starvedByOthers reports whether the stream only waits for its turn: since the last call, the client has taken the bodies of
-// other streams at the lowest rate or faster. Heads and responses to PING do not count, since they need no window.
+// starvedByOthers reports whether the stream makes no progress only because other streams use the connection: since the
+// last call, the client has received their bodies at minRate or faster. Heads and responses to PING do not count, since
+// they are not subject to flow control.
 func (t *h2stream) starvedByOthers(timeout time.Duration, minRate int) bool {
 	sent := t.h.conn.Sent - t.sent
 	t.sent = t.h.conn.Sent
-	// Package h3 gives the turns of its clients, and has timers of its own.
+	// With HTTP/3, package h3 schedules the streams and has its own timers, so any pending output counts as waiting.
 	waits := t.s.Queued() || t.h.c.via.h3 != nil && t.all.x.clientPending()
 	return waits && sent > uint64(max(0, minRate))*uint64(timeout/time.Second)
 }
@@ -582,7 +603,7 @@ func (t *h2stream) end(c *client) {
 	t.s.Close(code)
 	t.s = h2.Gone
 	t.h.wake(nil, false)
-	if len(c.w.streams) < keptStructs { // nothing writes there before the next stream begins
+	if len(c.w.streams) < keptStructs { // safe while c is in use: t.all is overwritten only when the next stream opens
 		c.w.streams = append(c.w.streams, t.all)
 	}
 }

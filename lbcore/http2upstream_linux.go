@@ -12,11 +12,11 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
-// Limits of a connection to a backend. Its window is as large as those of all its streams together. So a client
-// that does not take its response blocks no other response.
+// Limits of an HTTP/2 connection to a backend. The connection's window is as large as the windows of all its streams
+// together, so a client that does not read its response blocks no other response.
 const (
 	h2UpstreamStreams      = 100
-	h2UpstreamStreamWindow = 128 << 10 // bytes that a backend may send before the client has taken them, at first
+	h2UpstreamStreamWindow = 128 << 10 // the initial number of bytes that a backend may send ahead of the client
 	h2UpstreamWindow       = h2UpstreamStreams * h2UpstreamStreamWindow
 	h2UpstreamHeaderList   = 64 << 10
 )
@@ -36,7 +36,7 @@ type h2UpstreamConn struct {
 	upstreamWriteClosed bool // the backend reads no more, but responses may still come
 	errno               syscall.Errno
 	dead                bool      // the connection has ended with errno
-	violation           *h2.Error // how the backend has broken the protocol; nil: it has not
+	violation           *h2.Error // the backend's protocol error; nil if there was none
 }
 
 // h2UpstreamStream carries the bytes of an upstream that is a stream of an HTTP/2 connection.
@@ -71,7 +71,7 @@ func (u *upstream) startHTTP2() {
 // openStream returns a new stream on an existing connection to b, or nil.
 func (w *worker) openStream(b *Backend, secure bool) *upstream {
 	for _, t := range b.slots[w.slot].conns.h2 {
-		if (t.u.tls != nil) != secure { // made before a reload
+		if (t.u.tls != nil) != secure { // a reload has changed the pool's TLS setting since t was opened
 			continue
 		}
 		if v := t.open(); v != nil {
@@ -98,11 +98,12 @@ func (t *h2UpstreamConn) open() *upstream {
 	return v
 }
 
-// pump sends, reads and sends.
+// pump sends pending output, reads from the backend, runs the streams, and sends their output.
 func (t *h2UpstreamConn) pump() {
 	t.pumping, t.queued = true, false
 	t.flush()
-	more := t.read() // before the streams that wait fill Out again: while it is full, nothing is read
+	// Read before the waiting streams fill conn.Out again, because read does nothing while conn.Out is full.
+	more := t.read()
 	t.resume()
 	more = t.flush() || more
 	t.pumping = false
@@ -114,12 +115,13 @@ func (t *h2UpstreamConn) pump() {
 		t.u.close()
 	case more:
 		t.wake()
-	case len(t.in) > 0 || !t.conn.MessageEnded(): // a backend without TCP_NODELAY may be holding the rest back
+	case len(t.in) > 0 || !t.conn.MessageEnded():
+		// A backend without TCP_NODELAY may hold back the rest of the message until it gets an ACK.
 		t.u.w.Acknowledge(int(t.u.fd))
 	}
 }
 
-// wake schedules pump for this round, if it is not running.
+// wake asks the loop to call pump, unless pump is running or already scheduled.
 func (t *h2UpstreamConn) wake() {
 	if t.pumping || t.queued || t.u.token == 0 {
 		return
@@ -175,7 +177,7 @@ func (t *h2UpstreamConn) onStreamEvent(s *h2.Stream) {
 	}
 }
 
-// resume continues streams that waited for a window or for room, as long as there is room.
+// resume continues the streams that waited for a flow-control window or for room in conn.Out, as long as there is room.
 func (t *h2UpstreamConn) resume() {
 	for s := t.conn.Writable(); s != nil; s = t.conn.Writable() {
 		if v, ok := s.Owner.(*upstream); ok {
@@ -185,8 +187,8 @@ func (t *h2UpstreamConn) resume() {
 	}
 }
 
-// flush sends the bytes that wait for the backend, as far as it takes them. It reports whether there is more to do:
-// they were so many that streams had to wait, and these can go on, or the backend has stopped reading.
+// flush sends as much of conn.Out as the socket takes. It reports whether there is more to do: either conn.Out was full
+// and now has room for waiting streams, or the backend has just stopped reading.
 func (t *h2UpstreamConn) flush() (more bool) {
 	u := t.u
 	full, wasWritable := t.conn.Full(), !t.upstreamWriteClosed
@@ -251,7 +253,7 @@ func (t *h2UpstreamConn) retire() {
 	}
 }
 
-// remove takes the connection out of the list, so that it is given no more streams.
+// remove takes the connection out of the loop's list for its backend, so that it is given no more streams.
 func (t *h2UpstreamConn) remove() {
 	conns := &t.u.slot().conns
 	conns.h2 = slices.DeleteFunc(conns.h2, func(o *h2UpstreamConn) bool { return o == t })
@@ -318,9 +320,9 @@ func (c *h2UpstreamStream) whyEnded() string {
 	return ""
 }
 
-// passReset passes on that the backend has reset a gRPC call. Each code has a meaning for the call's client,
-// such as CANCELLED for CANCEL (gRPC over HTTP2, "Errors"), and 502 has another one. passReset reports whether
-// there was such a code.
+// passReset resets the stream of a gRPC client with the code by which the backend has reset the call. It reports
+// whether it did so. Each code has a meaning for a gRPC client, such as the status CANCELLED for CANCEL (gRPC over
+// HTTP2, "Errors"), and a 502 would lose that meaning.
 func (x *exchange) passReset(code http2.ErrCode) bool {
 	if code == 0 || !x.grpc || x.c.via.stream == nil {
 		return false
@@ -339,7 +341,7 @@ func (u *upstream) writeStream(buf []byte) (n int, ok bool) {
 		return 0, false
 	}
 	c.conn.conn.Out = u.w.growOut(c.conn.conn.Out, len(buf))
-	u.x.toBackend.passEnd(c.s) // each attempt has a new stream
+	u.x.toBackend.passEnd(c.s) // repeated on each write, since a retry has a new stream
 	n, ok = c.s.Write(buf)
 	if n < len(buf) {
 		u.writable = false

@@ -16,17 +16,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// h3MaxHead bounds the fields of a request before the loop sees them. The loop knows the frontend's own limit.
+// h3MaxHead bounds the size of a request's header fields in package h3. The loop applies the frontend's own limit
+// later.
 const h3MaxHead = 2 * 65535
 
 // http3Server serves HTTP/3 on one socket. It uses a copy of the descriptor that the configuration names.
 type http3Server struct {
 	*h3.Server
-	f atomic.Pointer[frontend] // for new connections
+	f atomic.Pointer[frontend] // the frontend that gets new connections
 }
 
-// http3Servers has the servers by the descriptors that the configuration names. These stay open, so that nothing else
-// gets their numbers.
+// http3Servers maps the descriptors in the configuration to their servers. These descriptors stay open although the
+// servers use copies, so that the kernel cannot give their numbers to other files.
 type http3Servers map[int]*http3Server
 
 // newHTTP3s returns the servers that a set of frontends needs. It reuses existing ones, and makes the others.
@@ -62,7 +63,7 @@ func (e *engine) dropHTTP3s(all http3Servers) {
 	}
 }
 
-// useHTTP3s makes all the complete set of servers, and gives each its frontend. Servers that are not in it ask their
+// useHTTP3s replaces e.http3 by all, and gives each server its frontend. Old servers that are not in all ask their
 // clients to leave.
 func (e *engine) useHTTP3s(all http3Servers, set []FrontendConfig, of map[string]*frontend) {
 	for _, c := range set {
@@ -188,7 +189,7 @@ func (e *engine) openBridge(f *frontend, port []byte, from *h3.Client) (*net.Uni
 	if len(from.Certificates) > 0 && via.server != nil {
 		via.verifiedBy = via.server.requiredCAs
 	}
-	e.arriving.Add(1) // until the loop counts it
+	e.arriving.Add(1) // counts the connection until the loop has added it to its own count
 	if !w.Post(func() { w.newBridgeClient(f, ends[1], via, from.Resumed) }) {
 		e.arriving.Add(-1)
 		loop.Close(ends[1])
@@ -198,7 +199,7 @@ func (e *engine) openBridge(f *frontend, port []byte, from *h3.Client) (*net.Uni
 	return conn.(*net.UnixConn), nil
 }
 
-// newBridgeClient is newClient for such a connection.
+// newBridgeClient is newClient for a connection made by openBridge.
 func (w *worker) newBridgeClient(f *frontend, fd int, via *transport, resumed bool) {
 	c := w.addClient(&client{w: w, via: via, f: f, fd: int32(fd), peer: via.src.Addr().As16(), port: via.src.Port(), readable: true, writable: true})
 	w.engine.arriving.Add(-1)

@@ -4,14 +4,14 @@ import "net/netip"
 
 // IdleChange says that the connection of a browser has become idle, or is idle no more. See [Config].IdleChanges.
 //
-// A connection is idle if it has no request, the client has acknowledged every response, and no backend connection is kept
-// for this client alone. A server may end such a connection at any time. Other clients are not reported, since many of
-// them fail a request that meets such an end, where a browser sends it again.
+// A connection is idle if it has no request, the client has acknowledged every response, and no backend connection is
+// kept for this client alone. A server may close such a connection at any time. Only browsers are reported: a browser
+// sends a request again if the connection closes just as it is sent, whereas many other clients fail the request.
 //
 // A report can be out of date when it arrives. But as long as Next is the next sequence number that the client would send,
 // the client has sent nothing since. So another host can prove that it ends the connection without losing a request.
 type IdleChange struct {
-	Client, Server netip.AddrPort // as in the packets, whatever a PROXY header has said
+	Client, Server netip.AddrPort // the addresses in the packets, not those in a PROXY header
 	Idle           bool
 	Next           uint32 // the TCP sequence number of the client's next byte; 0 unless Idle
 }

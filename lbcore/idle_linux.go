@@ -21,8 +21,8 @@ const (
 type idleWatch struct {
 	w       *worker
 	changes chan<- []IdleChange // nil: nothing is watched
-	states  []idleState         // by descriptor, so that a client stays small
-	queue   []*client           // those that have had an event since they were last examined
+	states  []idleState         // indexed by descriptor; kept here so that the client struct stays small
+	queue   []*client           // the connections that have had an event since they were last examined
 	timer   loop.Timer
 }
 
@@ -32,8 +32,8 @@ type idleState struct {
 	hasFirst bool
 	kind     clientKind
 	queued   bool
-	active   bool // it has had an event in this interval
-	reported bool // the last report has called it idle
+	active   bool // the connection has had an event in this interval
+	reported bool // the last report said that the connection is idle
 }
 
 // clientKind is what the first request of a connection says about its client.
@@ -45,13 +45,18 @@ const (
 	otherClient
 )
 
-// kindOfClient takes a client for a browser if it calls itself Mozilla, as all of them do. A proxy in front passes that
-// name on, but its connection also carries the requests of other clients.
+// kindOfClient takes a client for a browser if its User-Agent begins with "Mozilla/", as that of every browser does. A
+// proxy in front does not count as a browser: it passes the User-Agent on, but its connection also carries the requests
+// of other clients.
 func kindOfClient(r *http1.Request) clientKind {
-	if bytes.HasPrefix(r.Get("user-agent"), []byte("Mozilla/")) && r.Get("x-forwarded-for") == nil && r.Get("forwarded") == nil && r.Get("via") == nil {
+	if bytes.HasPrefix(r.Get("user-agent"), []byte("Mozilla/")) && !cameThroughProxy(r) {
 		return browser
 	}
 	return otherClient
+}
+
+func cameThroughProxy(r *http1.Request) bool {
+	return r.Get("x-forwarded-for") != nil || r.Get("forwarded") != nil || r.Get("via") != nil
 }
 
 // noteRequest is called with each request of a connection, or of one of its streams.
@@ -74,7 +79,8 @@ func (iw *idleWatch) touch(c *client) {
 	}
 	s := &iw.states[c.fd]
 	s.active = true
-	if s.queued || !s.reported && c.phase != phaseHead && c.phase != phaseHTTP2 {
+	mayBeIdle := c.phase == phaseHead || c.phase == phaseHTTP2
+	if s.queued || !s.reported && !mayBeIdle {
 		return
 	}
 	s.queued = true
@@ -91,10 +97,10 @@ func (iw *idleWatch) forget(c *client) {
 	}
 }
 
-// Expired implements loop.Expirer: it is one round.
+// Expired implements loop.Expirer. It runs one round: it examines the queued connections, and reports their changes.
 func (iw *idleWatch) Expired() {
 	checks := 0
-	if len(iw.changes) < cap(iw.changes) { // otherwise the receiver is behind, and the connections wait for it
+	if len(iw.changes) < cap(iw.changes) { // if the channel is full, the connections stay queued for a later round
 		checks = max(1, idleChecks/len(iw.w.engine.workers))
 	}
 	var changes []IdleChange
@@ -114,7 +120,7 @@ func (iw *idleWatch) Expired() {
 	if len(changes) > 0 {
 		select {
 		case iw.changes <- changes:
-		default: // another loop has just filled the channel; a missing report proves nothing
+		default: // another loop has just filled the channel; dropping is safe, since reports may be out of date anyway
 		}
 	}
 	if len(iw.queue) > 0 {
@@ -122,8 +128,8 @@ func (iw *idleWatch) Expired() {
 	}
 }
 
-// examine appends the report on a connection, if there is one to make. again says that the connection may become idle
-// without another event.
+// examine appends a report on the connection to changes, if there is one to make. again is true if the connection must
+// be examined again even without an event, because the client has not yet acknowledged everything.
 func (s *idleState) examine(c *client, changes []IdleChange) (_ []IdleChange, again bool) {
 	fd, change := int(c.fd), IdleChange{}
 	if c.awaitsRequest() {
@@ -132,7 +138,8 @@ func (s *idleState) examine(c *client, changes []IdleChange) (_ []IdleChange, ag
 		}
 		received, delivered := loop.Received(fd)
 		again = !delivered
-		// A byte that the kernel has counted may not have been read yet, so this looks after the count.
+		// received may include bytes that the proxy has not read yet. So check for unread bytes after taking that
+		// count.
 		if s.hasFirst && delivered && !c.w.Holds(fd) && !loop.Waiting(fd) {
 			change.Idle, change.Next = true, s.first+uint32(received)
 		}
@@ -145,7 +152,8 @@ func (s *idleState) examine(c *client, changes []IdleChange) (_ []IdleChange, ag
 	return changes, again
 }
 
-// awaitsRequest reports whether the proxy holds nothing of a client that a new connection would lack.
+// awaitsRequest reports whether the connection only waits for its next request: the proxy has no request, no buffered
+// bytes and no private backend connection that closing the connection would lose.
 func (c *client) awaitsRequest() bool {
 	if c.readable || c.eof || c.tlsPending() || len(c.via.privateConns) > 0 {
 		return false

@@ -7,14 +7,15 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
-// drainKeepalive lets a drain end soon after its clients have left without a word. At other times a connection has the
-// keepalive of its listener, since this one would cut a client that is briefly offline.
+// drainKeepalive lets a drain end soon even if clients have vanished without closing their connections. Outside a
+// drain, a connection has the keepalive of its listener, since drainKeepalive would cut off a client that is briefly
+// offline.
 var drainKeepalive = loop.Keepalive{Idle: 15, Interval: 5, Probes: 4}
 
-// pingKeepalive is that of Proxy.PingClients.
+// pingKeepalive is the keepalive that Proxy.PingClients sets.
 var pingKeepalive = loop.Keepalive{Idle: 2, Interval: 2, Probes: loop.MaxProbes}
 
-// keepalive returns the settings of a connection that would otherwise have the usual ones.
+// keepalive returns the keepalive settings for this kind of probing. usual is the connection's normal setting.
 func (k probeKind) keepalive(usual loop.Keepalive) loop.Keepalive {
 	switch k {
 	case drainProbes:
@@ -25,7 +26,7 @@ func (k probeKind) keepalive(usual loop.Keepalive) loop.Keepalive {
 	return usual
 }
 
-// adjustKeepalives follows the beginning or the end of a drain.
+// adjustKeepalives updates the keepalive of every client connection. It is called when a drain begins or ends.
 func (e *engine) adjustKeepalives() {
 	for _, w := range e.workers {
 		w.visitClients(0, (*client).adjustKeepalive)
@@ -44,7 +45,8 @@ func (c *client) probeKind() probeKind {
 	return usualProbes
 }
 
-// adjustKeepalive changes the connection's keepalive while it drains or is probed, and gives it its former one afterwards.
+// adjustKeepalive changes the connection's keepalive while the connection drains or is probed, and restores the former
+// keepalive afterwards.
 func (c *client) adjustKeepalive() {
 	kind := c.probeKind()
 	usual, changed := c.w.usualKeepalives[c]
@@ -57,21 +59,24 @@ func (c *client) adjustKeepalive() {
 	}
 	if kind == usualProbes {
 		delete(c.w.usualKeepalives, c)
-		usual.Probes = min(usual.Probes+loop.UnansweredProbes(int(c.fd)), loop.MaxProbes) // the kernel goes on counting them
+		// The kernel keeps its count of unanswered probes. Raise the limit by that count, or our extra probes would end
+		// the connection early.
+		usual.Probes = min(usual.Probes+loop.UnansweredProbes(int(c.fd)), loop.MaxProbes)
 	}
 	if wanted := kind.keepalive(usual); wanted != present { // setting it again would use up a probe
 		wanted.Set(int(c.fd))
 	}
 }
 
-// probeTime is how long each kind is in force.
+// probeTime is how long each kind of probing lasts.
 var probeTime = [...]time.Duration{
 	drainProbes: 45 * time.Second, // enough to end a dead connection
-	// A later ping could meet another outage, at whose end the client's answer goes to a host that resets it.
+	// Pings stop soon, since a later ping could be sent during another outage. After that outage, the client's answer
+	// could reach a host that does not know the connection and resets it.
 	pings: 3 * time.Second,
 }
 
-// probing has the local addresses whose clients one loop probes in one way.
+// probing holds the local addresses whose clients one loop is probing. A loop has one for each probeKind.
 type probing struct {
 	w     *worker
 	addrs map[netip.Addr]bool
@@ -107,8 +112,8 @@ func (p *probing) Expired() {
 	p.w.visitClients(0, (*client).adjustKeepalive)
 }
 
-// visitClients makes the loop call visit for its registered clients, from a place in its table on. It does not wait. The
-// loop serves requests between two batches.
+// visitClients makes the loop call visit for each of its registered clients, starting at index from of its handler
+// table. It returns without waiting. The loop visits the clients in batches, and serves requests in between.
 func (w *worker) visitClients(from int, visit func(*client)) {
 	const batch = 256
 	w.Post(func() {

@@ -11,20 +11,21 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// keyLimit is a route.Filter.KeyRate in the form that requests need. It is immutable except for the counts.
+// keyLimit is the compiled form of a route.Filter.KeyRate. It is immutable except for the counts in its tables.
 //
-// Each limit has its own tables, so that the keys of one cannot displace those of another. The tables hold only digests.
+// Each limit has its own tables, so that the keys of one limit cannot displace those of another. The tables hold only
+// digests, never the keys themselves.
 type keyLimit struct {
 	kind, name string // as route.Filter.RateKey returns them; a header's name is in lower case
 	rate       limit.Rate
 	salt       [sha256.Size]byte
 	size       int
 	keys       *limit.Buckets
-	sources    *limit.Buckets // for requests without a key, and for keys that have no room
+	sources    *limit.Buckets // counts by source, for requests without a key or whose key does not fit into keys
 }
 
-// newKeyLimits gives the entries of t their limits. One with the name and the key of an entry in was goes on with its
-// counts. t and was may be nil.
+// newKeyLimits gives the entries of t their keyLimits. An entry keeps its counts if the previous table, was, has an
+// entry with the same name and key. t and was may be nil.
 func (t *filterTable) newKeyLimits(c *FrontendConfig, was *filterTable) {
 	for e := range t.each(allFilters) {
 		if e.KeyRate == nil {
@@ -47,8 +48,9 @@ func (t *filterTable) newKeyLimits(c *FrontendConfig, was *filterTable) {
 	}
 }
 
-// digest returns what stands for a value in the tables and between processes. Spellings that apps take for the same key
-// have the same digest. ok is false if the value is empty. The result in scratch is for reuse.
+// digest returns the hash that stands for a key's value in the tables and in messages between processes. Spellings that
+// apps take for the same key have the same digest. ok is false if the value is empty. The first result is scratch,
+// possibly grown, for the next call.
 func (l *keyLimit) digest(scratch, value []byte) (_ []byte, k limit.Key, ok bool) {
 	scratch = append(scratch[:0], l.salt[:]...)
 	switch {
@@ -59,12 +61,12 @@ func (l *keyLimit) digest(scratch, value []byte) (_ []byte, k limit.Key, ok bool
 	default:
 		scratch = append(scratch, value...)
 	}
-	sum := sha256.Sum256(scratch) // cut to half, so that it cannot be extended
+	sum := sha256.Sum256(scratch) // only half of the sum is used, which prevents length extension attacks
 	return scratch, limit.KeyOfDigest([16]byte(sum[:16]), 0), len(scratch) > len(l.salt)
 }
 
-// tokenOf returns the word after the scheme of an Authorization, or its only word. The case of the scheme is free, and
-// many apps ignore what follows the token.
+// tokenOf returns the word after the scheme in an Authorization header, or its only word. The rest is left out, since a
+// client could vary it to get a new key: the scheme is case-insensitive, and many apps ignore what follows the token.
 func tokenOf(authorization []byte) (token []byte) {
 	words := 0
 	for token = range bytes.FieldsSeq(authorization) {

@@ -7,14 +7,15 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
-// catchUpInterval is how often a loop looks for clients that have caught up. No event reports that.
+// catchUpInterval is how often a loop looks for clients that have caught up. It must poll, since no event reports that.
 const catchUpInterval = time.Second
 
-// lagging has one loop's relays whose clients are behind, and that may be live or have found no room for a spool. They share
-// budget.Budget.LagRoom.
+// lagging holds one loop's relays whose clients read more slowly than the backend sends, and whose responses may be
+// live streams or have got no spool (see readAhead.spool). These relays may keep more unsent data in the client's
+// socket instead. They share the memory that budget.Budget.LagRoom allows.
 type lagging struct {
 	w       *worker
-	clients map[*readAhead]int // their sockets
+	clients map[*readAhead]int // the descriptor of each relay's client
 	timer   loop.Timer
 }
 

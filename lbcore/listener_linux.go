@@ -31,9 +31,9 @@ type listener struct {
 	fd    int
 	via   *transport // shared by plain connections
 	token loop.Token
-	full  bool // it has reached FrontendConfig.MaxConn
+	full  bool // paused, since the frontend has reached FrontendConfig.MaxConn
 
-	mu     sync.Mutex // protects what follows, for share
+	mu     sync.Mutex // guards closed, which dup and backlog read from other goroutines
 	closed bool
 }
 
@@ -61,11 +61,11 @@ func (e *engine) newListener(c listenerConfig) (*listener, error) {
 	default:
 		return nil, fmt.Errorf("descriptor %d is not a TCP socket", c.fd)
 	}
-	// Accepted sockets inherit it.
+	// Accepted sockets inherit TCP_NODELAY from the listener.
 	if err := unix.SetsockoptInt(c.fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1); err != nil {
 		return nil, fmt.Errorf("descriptor %d: %w", c.fd, os.NewSyscallError("setsockopt", err))
 	}
-	loop.SetInt(c.fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1) // inherited, too
+	loop.SetInt(c.fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1) // accepted sockets inherit this option, too
 	w := e.workers[c.loop]
 	if w.idle.changes != nil {
 		loop.SaveSYNs(c.fd)
@@ -74,7 +74,7 @@ func (e *engine) newListener(c listenerConfig) (*listener, error) {
 	return &listener{w: w, fd: c.fd, via: via}, nil
 }
 
-// deferSeconds is about how long the kernel holds a silent client back.
+// deferSeconds is about how long the kernel delays the accept of a connection whose client has sent nothing.
 const deferSeconds = 5
 
 // deferAccept makes the kernel hold a connection back until its client has sent something, or for deferSeconds.
@@ -91,7 +91,7 @@ func deferAccept(fd int, serverFirst bool) {
 func (l *listener) serve(f *frontend) {
 	l.f = f
 	if l.token != 0 {
-		if l.full { // the other frontend was full
+		if l.full { // the listener was paused for its previous frontend, which was full
 			l.full = false
 			l.w.listen()
 		}
@@ -172,8 +172,8 @@ func (l *listener) acceptSome() bool {
 	return true
 }
 
-// waitForRoom leaves new connections in the kernel's queue until another connection of the frontend has ended.
-// It reports whether one has ended just now.
+// waitForRoom pauses the listener, which leaves new connections in the kernel's queue until a connection of the
+// frontend ends. If the frontend has room again already, waitForRoom does not pause, and returns true.
 func (l *listener) waitForRoom() bool {
 	l.f.waiting.Store(true)
 	if l.f.hasRoom() {
@@ -222,26 +222,27 @@ func (w *worker) listen() {
 // Expired implements loop.Expirer: the pause of accepting is over.
 func (w *worker) Expired() { w.resumeAccepting() }
 
-// Each loop checks the others every watchdogInterval. If a loop has not moved since the last check, it is woken,
-// unless it has just been found asleep for the first time. If it has not moved within wakeTime either, it
-// counts as stuck.
+// Each loop checks the others every watchdogInterval, by reading their counts of rounds. A loop whose count has not
+// changed since the last check is woken up. (A loop that is asleep first gets one more interval.) If its count does not
+// change within wakeTime either, the loop counts as stuck.
 const (
 	watchdogInterval = 70 * time.Millisecond
-	// watchdogIdleInterval is for loops that have next to nothing to do: at most idleRounds since the last check. It lets
-	// an idle loop wake up only once, both for its own work and for the checks. Timers are up to 10 ms late.
+	// watchdogIdleInterval replaces watchdogInterval for loops that are nearly idle: they have run at most idleRounds
+	// since the last check. It is just below loop.MaxSleep, so that an idle loop wakes up only once for both its own
+	// work and the checks. The 10 ms allow for timers that fire late.
 	watchdogIdleInterval = loop.MaxSleep - 10*time.Millisecond
 	idleRounds           = 4
 	wakeTime             = 20 * time.Millisecond
 	takeOverAfterChecks  = 2
-	// logAfterChecks is after how many checks a stuck loop is logged: after about a second. On a busy machine, loops
-	// often stand still for less.
+	// logAfterChecks is the number of checks after which a stuck loop is logged, which is about a second. Shorter
+	// stalls are common on a busy machine.
 	logAfterChecks = 14
 )
 
-// A watchdog lets a loop watch the others. Each loop has its own listening sockets, and the kernel gives each of
-// them a share of the new connections. The connections of a stuck loop would wait until the keeper replaces the
-// process (E3, serving). So the other loops accept them meanwhile. This does no harm if the loop was only slow,
-// since two loops may accept from one socket.
+// A watchdog lets a loop watch the others. Each loop has its own listening sockets, and the kernel gives each of them a
+// share of the new connections. The new connections of a stuck loop would wait until the process is replaced (in Tandem
+// by the keeper process; see also rule E3 in package election). So the other loops accept them meanwhile. This does no
+// harm if the loop was only slow, since two loops may accept from one socket.
 type watchdog struct {
 	w      *worker
 	all    *atomic.Pointer[[]frontendListener]
@@ -249,13 +250,13 @@ type watchdog struct {
 	others []watchedLoop
 }
 
-// watchedLoop is another loop.
+// watchedLoop is what a watchdog knows about one of the other loops.
 type watchedLoop struct {
 	w             *worker
-	rounds        uint64 // at the last check
-	stalledChecks int    // checks since it last moved
-	slept         bool   // whether it slept at the check before these
-	logged        bool   // the log says that it is stuck
+	rounds        uint64 // the loop's count of rounds at the last check
+	stalledChecks int    // the number of checks since that count last changed
+	slept         bool   // the loop was found asleep, and has had its extra interval
+	logged        bool   // the loop has been logged as stuck
 	borrowed      map[*listener]*listener
 }
 
@@ -306,7 +307,8 @@ func (o *watchdog) check(n *watchedLoop) time.Duration {
 		}
 		return next
 	}
-	if n.stalledChecks == 0 && !n.slept && n.w.Sleeps() { // it sleeps for about as long as the time between two looks
+	// An idle loop sleeps for about as long as the time between two checks, so give it one more interval.
+	if n.stalledChecks == 0 && !n.slept && n.w.Sleeps() {
 		n.slept = true
 		return watchdogInterval
 	}
@@ -327,7 +329,8 @@ func (o *watchdog) check(n *watchedLoop) time.Duration {
 	return watchdogInterval
 }
 
-// acceptFor makes this loop accept on the listeners of n. It closes copies of listeners that n has no more.
+// acceptFor makes this loop accept on copies of n's listeners in all. It closes its copies of listeners that are no
+// longer in all, so a nil list closes every copy.
 func (o *watchdog) acceptFor(n *watchedLoop, all []frontendListener) {
 	wanted := make(map[*listener]bool)
 	for _, s := range all {
@@ -380,7 +383,8 @@ func (e *engine) backlogs() map[string]int {
 	return waiting
 }
 
-// backlog may be called from any goroutine. Like dup, it never waits for the loop.
+// backlog returns how many connections wait to be accepted. It may be called from any goroutine. Like dup, it never
+// waits for the loop.
 func (l *listener) backlog() int {
 	if !l.mu.TryLock() {
 		return 0
@@ -392,7 +396,8 @@ func (l *listener) backlog() int {
 	return loop.Backlog(l.fd)
 }
 
-// duplicate returns a descriptor of the listener's socket that no garbage collection closes.
+// duplicate returns a new raw descriptor of the listener's socket. Unlike that of an os.File, it is never closed by the
+// garbage collector.
 func duplicate(l *net.TCPListener) (fd int, err error) {
 	raw, err := l.SyscallConn()
 	if err != nil {

@@ -17,7 +17,7 @@ const (
 type logLimiter struct {
 	mu       sync.Mutex
 	subjects map[string]logSubject
-	unnamed  int // lines that were left out, and whose subject is not remembered
+	unnamed  int // the number of suppressed lines whose subject is not in subjects
 }
 
 type logSubject struct {
@@ -25,7 +25,8 @@ type logSubject struct {
 	unlogged int
 }
 
-// admit reports whether a line is logged. unlogged is how many were left out before it, and are not counted elsewhere.
+// admit reports whether a line about subject may be logged now. If so, unlogged is the number of suppressed lines that
+// this line should report: those of its own subject, and those counted in l.unnamed.
 func (l *logLimiter) admit(subject string, now time.Duration) (unlogged int, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -4,19 +4,20 @@ package lbcore
 type MemoryLimits struct {
 	// Budget covers the memory of the Go runtime, and the kernel's buffers of the Proxy's connections.
 	Budget int64
-	// Available is how much more the process can get now, given what other processes use. If that is less than the
-	// Budget has left, the Budget shrinks, at most to a quarter.
+	// Available is how much more memory the process can get now, given what other processes use. If that is less than
+	// the unused part of Budget, the budget shrinks to fit, but not below a quarter of Budget.
 	Available int64
 }
 
 // MemorySnapshot is the last measurement, in bytes. It is zero without Config.Memory.
 type MemorySnapshot struct {
 	Budget int64
-	// Used includes the kernel's buffers only while all sockets of the host together could make memory low.
+	// Used is the memory of the Go runtime. The kernel's buffers are costly to measure, so they are included only while
+	// the buffers of all the host's sockets together are large enough to make memory low.
 	Used    int64
 	Low     bool   // the Proxy is near its budget, or was in the last minute
 	Shed    uint64 // connections that were closed to stay within the budget
-	Refused uint64 // new connections for which it had no room
+	Refused uint64 // new connections that were refused to stay within the budget
 }
 
 // MemoryLow reports whether the Proxy is near its memory budget now. Other parts of the process should then not grow.

@@ -21,17 +21,17 @@ const (
 	lowReported = time.Minute
 	// limitsInterval is how often a proxy without connections reads its limits.
 	limitsInterval = 10 * time.Second
-	// restFactor is how many times as long as a sweep or a collection took the governor waits before the next one,
-	// unless it must close connections.
+	// restFactor limits the time spent on sweeps (measurements of all connections) and garbage collections. After each,
+	// the governor waits restFactor times as long as it took before doing the next, unless it must close connections.
 	restFactor = 10
-	// sweepSteps cuts that wait short when the estimate has grown by such a part of the budget.
+	// The wait for the next sweep ends early once the estimate has grown by 1/sweepSteps of the budget.
 	sweepSteps = 32
-	// assumedBudget bounds the spools of a proxy that has no budget.
+	// assumedBudget is the budget that bounds the spools (see readAhead.spool) if Config.Memory sets none.
 	assumedBudget budget.Budget = 1 << 30
 )
 
-// governor keeps the process within its memory budget. It measures beside the loops, so requests do no accounting.
-// Package budget decides.
+// governor keeps the process within its memory budget. It measures in a goroutine of its own, so requests need not
+// account for their memory. Package budget makes the decisions.
 type governor struct {
 	e      *engine
 	limits func() MemoryLimits // nil: there is no budget
@@ -44,15 +44,15 @@ type governor struct {
 	current            MemoryLimits
 	limitsAt           time.Time
 	lowAt              time.Time // when memory was last low
-	sweepAt, collectAt time.Time // the earliest for the next ones
-	sweep              sweep     // the last one
-	sweptEstimate      int64     // the estimate at that time
+	sweepAt, collectAt time.Time // the earliest times for the next sweep and the next garbage collection
+	sweep              sweep     // the result of the last sweep
+	sweptEstimate      int64     // the estimated memory use at the last sweep
 	shed               uint64
 }
 
 func (e *engine) memoryLow() bool { return e.memory.low.Load() }
 
-// windowGrowth returns by how many bytes the windows of one connection may grow now.
+// windowGrowth returns by how many bytes the flow-control windows of one HTTP/2 or HTTP/3 connection may grow now.
 func (e *engine) windowGrowth() int64 {
 	if s := e.memory.last.Load(); s != nil {
 		return budget.Budget(s.Budget).Growth(s.Used)
@@ -68,7 +68,7 @@ func (e *engine) readAheadShare() int {
 	return budget.MaxAhead
 }
 
-// connectWindow returns the largest window with which a connection to a backend may begin now.
+// connectWindow returns the largest receive window with which a new connection to a backend may begin now.
 func (e *engine) connectWindow() int {
 	if s := e.memory.last.Load(); s != nil {
 		n := e.connections()
@@ -85,13 +85,14 @@ func (e *engine) spoolBudget() (b budget.Budget, used int64) {
 	return assumedBudget, 0
 }
 
-// spool returns how much of the rest of a response may be spooled now. own is the spool that it has so far.
+// spool returns how large a spool a response may have now (see readAhead.spool). rest is the number of its bytes still
+// to come, and own is the size of the spool that it already has.
 func (e *engine) spool(rest int64, own int) int {
 	b, used := e.spoolBudget()
 	return b.Spool(used, e.spooled.Load()-int64(own), rest)
 }
 
-// lagRoom returns how much can now wait in the socket of one lagging client.
+// lagRoom returns how many unsent bytes may now wait in the socket of one slow client: see lagging.
 func (e *engine) lagRoom(live bool) int {
 	b, used := e.spoolBudget()
 	return b.LagRoom(used, e.laggingRelays.Load(), live)
@@ -127,7 +128,7 @@ func (g *governor) run(ctx context.Context) {
 	}
 }
 
-// step measures and acts. It returns when to do so again.
+// step measures the memory in use, and acts on the result. It returns the time until the next step.
 func (g *governor) step() time.Duration {
 	b, estimate := g.estimate()
 	if !b.Low(estimate) {
@@ -148,7 +149,7 @@ func (g *governor) step() time.Duration {
 	if began := time.Now(); harms || b.Low(used) && began.After(g.collectAt) {
 		g.low.Store(true)
 		g.paused.Store(plan.Pause || plan.Refuse)
-		debug.FreeOSMemory() // garbage is no reason to close or refuse a connection, or to warn
+		debug.FreeOSMemory() // collect first, so that mere garbage causes no warning, and closes or refuses no connection
 		g.collectAt = time.Now().Add(max(time.Second, restFactor*time.Since(began)))
 		g.current = g.limits()
 		if b, used, plan = g.plan(); b.Low(used) {
@@ -172,14 +173,15 @@ func (g *governor) estimate() (budget.Budget, int64) {
 	return b, used
 }
 
-// plan decides, with the connections and the kernel's buffers as of the last sweep.
+// plan decides which connections to close, and whether to pause or refuse new ones. It measures the Go runtime anew,
+// but takes the connections and the kernel's buffers from the last sweep.
 func (g *governor) plan() (b budget.Budget, used int64, p budget.Plan) {
 	used = runtimeMemory() + g.sweep.kernel
 	b = budget.Of(g.current.Budget, used, g.current.Available)
 	return b, used, b.Plan(used, g.sweep.conns)
 }
 
-// apply executes a plan, and reports.
+// apply executes a plan, updates the snapshot, and logs when memory becomes low or stops being low.
 func (g *governor) apply(b budget.Budget, used int64, plan budget.Plan) {
 	g.low.Store(b.Low(used))
 	g.refusing.Store(plan.Refuse)
@@ -187,7 +189,8 @@ func (g *governor) apply(b budget.Budget, used int64, plan budget.Plan) {
 	if len(plan.Shed) > 0 {
 		g.shed += g.sweep.shed(plan.Shed)
 		g.sweep.kernel, g.sweepAt = 0, time.Time{}
-		g.paused.Store(false) // if the pause lasted through the next sweep, a run of such plans would admit nobody
+		// If accepting stayed paused until the next plan, a series of plans that all pause would keep every new client out.
+		g.paused.Store(false)
 	}
 	was, is := g.e.memorySnapshot(), MemorySnapshot{Budget: int64(b), Used: used, Low: time.Since(g.lowAt) < lowReported, Shed: g.shed}
 	is.Refused = g.refused.Load()

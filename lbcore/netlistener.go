@@ -9,8 +9,8 @@ import (
 // netListeners has the Proxy's own descriptor for each of FrontendConfig.NetListeners.
 type netListeners map[net.Listener]int
 
-// resolve adds the descriptors of each frontend's NetListeners to its Listeners, and returns them. A listener that is
-// not known yet gets a new descriptor.
+// resolve appends the descriptors of each frontend's NetListeners to its Listeners, and returns the map for the new
+// set. A listener that is not in known gets a new descriptor.
 func (known netListeners) resolve(set []FrontendConfig) (netListeners, error) {
 	next := netListeners{}
 	for i, c := range set {

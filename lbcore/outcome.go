@@ -13,13 +13,15 @@ type Outcomes struct {
 	AppError   uint64 // the backend responded with a status of 500 or above
 	BadGateway uint64 // the backend gave no valid response, or broke it off
 	Timeout    uint64 // the backend took too long
-	GaveUp     uint64 // the client stopped waiting, before an app had its request or as six of seven did
-	NoBackend  uint64 // none was up
+	// GaveUp counts clients that stopped waiting. If an app already had the request, the client counts only while at
+	// least six of seven clients give up, since browsers also cancel requests to healthy apps.
+	GaveUp     uint64
+	NoBackend  uint64 // no backend was up
 	QueueLimit uint64 // the queue was full, or took too long
 	ProxyError uint64 // the proxy lacked memory, or a filter could not do its work
 }
 
-// outcome is a field of Outcomes.
+// outcome selects a field of Outcomes.
 type outcome uint8
 
 const (
@@ -31,7 +33,7 @@ const (
 	outcomeNoBackend
 	outcomeQueueLimit
 	outcomeProxyError
-	outcomeNone // it does not count
+	outcomeNone // the request is not counted
 )
 
 // outcomeCounts are written by one loop and read by Snapshot.
@@ -48,22 +50,25 @@ func (o *Outcomes) add(n *outcomeCounts) {
 	o.ProxyError += n[outcomeProxyError].Load()
 }
 
-// Browsers cancel long polls and searches all the time. So a client that leaves unanswered is a failure only while six of
-// seven clients do. A backend that seven of ten clients leave reaches that share at times, by chance.
+// Browsers cancel long polls and searches all the time. So a client that leaves before its response (a departure) is a
+// failure only while at least leftPerServed clients leave for each one that is served, which is six of seven. The
+// threshold is not sharp: if seven of ten clients leave on average, chance will reach it at times.
 const leftPerServed = 6
 
-// That share is taken over the last departureSample departures, but over a time within these bounds.
+// The share of clients that leave is measured over the last departureSample departures. That period is lengthened to
+// minDepartureTime, or shortened to maxDepartureTime, if necessary.
 const (
 	departureSample  = 24
 	minDepartureTime = 2 * time.Second // a page that is closed cancels all its requests at once
 	maxDepartureTime = time.Minute
 )
 
-// departures follows the clients that leave one pool or backend. The zero value is ready, and all loops share it.
+// departures tracks the clients of one pool or backend that leave before their response. The zero value is ready, and
+// all loops share it.
 type departures struct {
 	mu     sync.Mutex
 	left   uint64
-	window []departure // the last one of each second, oldest first
+	window []departure // the last departure of each second, oldest first
 }
 
 // departure has the totals at the moment when a client left.
@@ -82,14 +87,24 @@ func (d *departures) add(served uint64, now time.Duration) (failure bool) {
 		w = w[:n-1]
 	}
 	w = append(w, departure{now, d.left, served})
-	for len(w) > 1 && now-w[1].at >= minDepartureTime && (d.left-w[1].left >= departureSample || now-w[0].at > maxDepartureTime) {
+	for len(w) > 1 && d.canDropOldest(w, now) {
 		w = w[1:]
 	}
 	d.window = w
 	return now-w[0].at >= minDepartureTime && d.left-w[0].left >= leftPerServed*(served-w[0].served)
 }
 
-// addDeparture is [departures.add] for a pool and one of its backends. The pool tells sooner if all of them hang.
+// canDropOldest reports whether w, which has at least two entries, should lose its first. The rest must still cover
+// minDepartureTime. It must also cover departureSample departures, unless the first entry is too old.
+func (d *departures) canDropOldest(w []departure, now time.Duration) bool {
+	longEnough := now-w[1].at >= minDepartureTime
+	largeEnough := d.left-w[1].left >= departureSample
+	tooOld := now-w[0].at > maxDepartureTime
+	return longEnough && (largeEnough || tooOld)
+}
+
+// addDeparture calls [departures.add] for the pool and for its backend b, and reports whether either sees a failure. If
+// all backends hang, the pool sees that sooner, since it counts the departures of all of them.
 func (p *Pool) addDeparture(b *Backend, now time.Duration) (failure bool) {
 	var byPool, byBackend uint64
 	for i := range p.slots {
@@ -105,10 +120,10 @@ func (p *Pool) addDeparture(b *Backend, now time.Duration) (failure bool) {
 // Endings describe the requests and TCP connections of a pool or backend that have ended. Unlike BackendErrors, which
 // count attempts, the failures here are those that a client has seen. Repeated and Moved count when the next attempt begins.
 type Endings struct {
-	NotConnected uint64 // it got no connection; for a pool also because no backend was up or had room
+	NotConnected uint64 // requests that got no connection; for a pool, also because no backend was up or had room
 	OwnErrors    uint64 // the proxy itself answered with a status of 500 or above
 	ClientAborts uint64
-	ServerAborts uint64 // after the response had begun
+	ServerAborts uint64 // the backend broke off after the response had begun
 	Repeated     uint64 // further attempts on the same backend
 	Moved        uint64 // attempts after which the request went to another backend
 
@@ -131,7 +146,7 @@ const meanWindow = 1024
 type endingCounts struct {
 	notConnected, ownErrors, clientAborts, serverAborts, repeated, moved atomic.Uint64
 
-	timed    atomic.Int64    // up to meanWindow
+	timed    atomic.Int64    // the number of requests in sum, at most meanWindow
 	sum, max [4]atomic.Int64 // in milliseconds, in the order of Times.phases
 }
 
@@ -177,9 +192,9 @@ func (e *Endings) add(n *endingCounts) {
 // Outages count the times in which a pool had no backend for new requests.
 type Outages struct {
 	Count   uint64
-	Ended   time.Duration // the duration of those that are over
+	Ended   time.Duration // the total duration of the outages that are over
 	Ongoing bool
-	Since   time.Time // when the last one began or ended, or else when the pool was made
+	Since   time.Time // when the last outage began or ended, or else when the pool was made
 }
 
 // observe records whether the pool is down now. The wait for its first backend is not in Count.
@@ -196,12 +211,12 @@ func (o *Outages) observe(down bool, now time.Time) {
 	o.Ongoing, o.Since = down, now
 }
 
-// falls is what a backend's changes of health add up to. It is immutable.
+// falls holds the statistics of a backend's changes between up and not up. It is immutable.
 type falls struct {
 	up           bool
-	count        uint64 // how often it has ceased to be up
-	failedWhenUp uint64 // failed checks while it was up, until the last change
-	failed       uint64 // all failed checks until then
+	count        uint64 // how often the backend has ceased to be up
+	failedWhenUp uint64 // the checks that failed while the backend was up, until the last change
+	failed       uint64 // all failed checks until the last change
 }
 
 // fallsNow returns the falls of b, with the checks that have failed since its last change.

@@ -7,7 +7,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
-// A request gets its outcome when it ends. A tunnel may last for days, so it gets its own as soon as that is known.
+// A request's outcome is counted when the request ends. A tunnel may last for days, so its outcome is counted as soon
+// as it is known.
 
 // minPatience is how long a client must have waited to count as one that gave up. Browsers cancel many requests sooner,
 // and some clients close their sending side right after the request.
@@ -32,21 +33,23 @@ func (x *exchange) countOutcome() {
 	}
 }
 
-// mayBeHarmless reports whether a healthy app has such outcomes: a client leaves while the app has its request, or a
-// response of unknown length falls silent.
+// mayBeHarmless reports whether the outcome o can also occur with a healthy app: the client leaves while the app has
+// its request, or a response of unknown length falls silent.
 func (x *exchange) mayBeHarmless(o outcome) bool {
 	if x.rec.connectedAt == 0 || x.rec.backend == nil {
 		return false
 	}
-	return o == outcomeGaveUp || o == outcomeTimeout && x.rec.responseAt != 0 && x.resp.Body.Kind != http1.Length
+	streaming := x.rec.responseAt != 0 && x.resp.Body.Kind != http1.Length
+	return o == outcomeGaveUp || o == outcomeTimeout && streaming
 }
 
 func isEventStream(p *http1.Response) bool {
 	return p.Status == 200 && bytes.HasPrefix(p.Get("content-type"), []byte("text/event-stream"))
 }
 
-// countTunnelOutcome counts a tunnel once its client has got a byte, or can get none any more. If the client stops waiting
-// first, the backend gets the time of a half-close to end its side, too.
+// countTunnelOutcome counts a tunnel's outcome once the client has received a byte, or once the client has sent bytes
+// and the backend has closed its side. If the client closes its side first, the count waits up to Timeouts.HalfClose
+// for the backend to answer or close.
 func (x *exchange) countTunnelOutcome() {
 	switch t := &x.tunnel; {
 	case x.rec.counted:
@@ -57,7 +60,7 @@ func (x *exchange) countTunnelOutcome() {
 	}
 }
 
-// awaitsOutcome reports whether a tunnel is counted at its halfCloseDeadline.
+// awaitsOutcome reports whether a tunnel's outcome is still to be counted, at the latest at its halfCloseDeadline.
 func (x *exchange) awaitsOutcome() bool { return !x.rec.counted && x.halfCloseDeadline != 0 }
 
 // waited returns for how long the client has waited until it closed its side, or else until now.
@@ -111,8 +114,9 @@ func (x *exchange) gaveUp() bool {
 	return left && !uploading && x.w.Now()-max(x.headDoneAt, x.rec.startAt) >= minPatience
 }
 
-// tcpOutcome judges a connection of an unknown protocol. It has failed if the client has sent bytes and got none. Some
-// protocols, such as syslog, never answer: their servers only close the connection after the client.
+// tcpOutcome returns the outcome of a TCP connection, whose protocol is unknown. The connection has failed if the
+// client has sent bytes and received none. The exception is protocols such as syslog, whose servers never answer, and
+// only close the connection after the client has.
 func (x *exchange) tcpOutcome() outcome {
 	r, t := &x.rec, &x.tunnel
 	neverAnswers := r.backend.slots[x.w.slot].count.bytesIn.Load() == 0
@@ -144,8 +148,9 @@ func (x *exchange) countEnding() {
 	}
 }
 
-// countAttempt counts an attempt on b that is about to begin. It adds to either requests or repeated, and a snapshot sums them.
-// So the difference between its Requests and Repeated never falls.
+// countAttempt counts an attempt on b that is about to begin. It increments either the backend's requests or its
+// repeated, never both, and a snapshot reports their sum as Requests. So Requests minus Repeated never falls from one
+// snapshot to the next.
 func (x *exchange) countAttempt(b *Backend) {
 	pool, n := &x.pool.slots[x.w.slot].endings, &b.slots[x.w.slot].count
 	switch last := x.rec.backend; {

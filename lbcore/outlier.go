@@ -42,8 +42,8 @@ func (c *OutlierConfig) check(bad func(string, ...any)) {
 
 // ejectionHistory remembers the ejections of one backend. It is pure, and owned by the checker.
 type ejectionHistory struct {
-	times int       // ejections in a row; each EjectionTime without trouble takes one off
-	until time.Time // end of the last
+	times int       // ejections in a row; it falls by one for each EjectionTime without an ejection
+	until time.Time // the end of the last ejection
 }
 
 // eject records an ejection that begins now, and returns its end.
@@ -71,7 +71,7 @@ func (e *ejection) String() string {
 	return fmt.Sprintf("ejected for %v: %s", e.until.Sub(e.since).Round(time.Millisecond), e.reason)
 }
 
-// healthy reports whether its checks are good and it is not ejected.
+// healthy reports whether the backend's checks are good and it is not ejected.
 func (b *Backend) healthy() bool { return b.status.Load().up && b.ejection.Load() == nil }
 
 // observeResponse is called by loops for each response, with the class of its status.
@@ -95,7 +95,7 @@ func (b *Backend) observeResponse(class int, c *OutlierConfig) {
 }
 
 // observeSilence is observeError for a request that has waited in vain from began until now, on the clock of the loops.
-// Requests that waited at the same time have met one silence, which counts once.
+// Requests whose waits overlap count as one error, since a single stall of the backend has delayed them all.
 func (b *Backend) observeSilence(c *OutlierConfig, began, now time.Duration) {
 	counted := b.silenceCountedAt.Load()
 	if int64(began) >= counted && b.silenceCountedAt.CompareAndSwap(counted, int64(now)) {
@@ -123,7 +123,8 @@ func (b *Backend) suspectOutlier(reason string) {
 	}
 }
 
-// eject is called by the checker. It returns nil if the backend is not ejected.
+// eject ejects the backend if its pool allows that, and records the ejection in e. It returns nil if it has not ejected
+// the backend. Only the checker calls it.
 func (b *Backend) eject(e *ejectionHistory, reason string, now time.Time) *ejection {
 	p := b.pool
 	b.consecutive5xx.Store(0)
@@ -151,7 +152,7 @@ func (b *Backend) uneject() {
 	}
 }
 
-// endEjection reports whether there was one. The caller publishes the change.
+// endEjection ends the backend's ejection, and reports whether it was ejected. The caller must publish the change.
 func (b *Backend) endEjection() bool {
 	if b.ejection.Swap(nil) == nil {
 		return false
@@ -178,7 +179,8 @@ func (p *Pool) tryEject(b *Backend, out *ejection, percent int) bool {
 	return true
 }
 
-// canDoWithout reports whether another backend than b can get new clients, or the pool may eject all of several. p.mu is held.
+// canDoWithout reports whether the pool can spare b: either another backend is healthy and takes new clients, or
+// MaxEjected is 100 and more than one backend is in service. p.mu is held.
 func (p *Pool) canDoWithout(b *Backend) bool {
 	inService := 0
 	for _, o := range p.backends {
@@ -192,7 +194,7 @@ func (p *Pool) canDoWithout(b *Backend) bool {
 	return inService > 1 && p.cfg.Outlier.MaxEjected == 100
 }
 
-// endEjectionsIfEmpty takes the ejected backends back if no other is left. p.mu is held.
+// endEjectionsIfEmpty ends all ejections if no other backend can take new clients. p.mu is held.
 func (p *Pool) endEjectionsIfEmpty() {
 	if p.canDoWithout(nil) {
 		return

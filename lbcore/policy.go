@@ -19,10 +19,10 @@ type Policy interface {
 	Pick(avail []*Backend, key uint64) *Backend
 }
 
-// RoundRobin is smooth weighted round robin (nginx's algorithm). In each cycle, every backend is picked as
-// often as its weight says, spread as evenly as possible. The state is kept with the backends, one word per
-// slot, so it survives changes of the set. More than 32 backends take turns at distances that follow from their
-// weights. So a pick costs no more than with a few backends.
+// RoundRobin is smooth weighted round robin (nginx's algorithm). In each cycle, every backend is picked as often as its
+// weight says, spread as evenly as possible. The state is kept with the backends, one word per loop, so it survives
+// changes of the set. With more than 32 backends, RoundRobin uses stride scheduling instead, so that a pick need not
+// look at every backend.
 //
 // Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "roundrobin".
 type RoundRobin struct {
@@ -51,10 +51,10 @@ func (r RoundRobin) Pick(avail []*Backend, _ uint64) *Backend {
 	return best
 }
 
-// LeastConn picks the backend with the fewest requests in flight for its weight, on all loops together; tunnels
-// count. If several are equal, they take turns as in RoundRobin. LeastConn reads every backend's count in every
-// slot, so it suits long requests. Of more than 32 backends, it compares only the eight whose turn is next:
-// among so many, one is nearly idle unless all are busy.
+// LeastConn picks the backend with the fewest requests in flight for its weight, on all loops together; tunnels count.
+// If several are equal, they take turns as in RoundRobin. LeastConn reads every loop's count for every backend, which
+// is costly, so it suits long requests. With more than 32 backends, it compares only the eight whose turn is next:
+// among eight, one is nearly idle unless all backends are busy.
 //
 // Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "leastconn".
 type LeastConn struct {
@@ -142,7 +142,7 @@ func newPolicy(cfg *PoolConfig, slot int) Policy {
 	case "random":
 		source := new(struct {
 			rand.PCG
-			_ [48]byte // keeps the next one, of another core, out of the cache line
+			_ [48]byte // keeps another loop's generator out of this cache line
 		})
 		source.Seed(rand.Uint64(), rand.Uint64())
 		return newRandom(rand.New(source))
@@ -159,8 +159,8 @@ type pickRequest struct {
 	slot  int
 	key   uint64     // for policies that need a key
 	tried []*Backend // backends to leave out
-	// preferred goes before all other backends, if it gets requests. A request that waits for a free place waits
-	// for this backend.
+	// preferred is the backend that the client sticks to, or nil. It is picked if it still takes requests. If it is at
+	// its maxconn and the pool has a queue, the request waits for this backend.
 	preferred *Backend
 	// toBackup asks for a backup although none is in use yet: see decideRetry.
 	toBackup bool
@@ -173,7 +173,7 @@ type pickRequest struct {
 type pickResult struct {
 	b        *Backend // nil: none
 	reserved bool     // a place within its maxconn was taken, and must be given back: see Backend.unreserve
-	full     bool     // no backend yet: all are at maxconn, or wait for their first check
+	full     bool     // the request should queue: the backends are at maxconn, or await their first check
 }
 
 func (p pickResult) none() bool { return p.b == nil && !p.full }
@@ -184,7 +184,7 @@ func (v *poolView) pick(w pickRequest) pickResult {
 		if !v.trustsAnotherThan(nil) {
 			return v.pickFirst(v.spares, w.tried)
 		}
-		w.tried = nil // a backend has returned while the request was queued
+		w.tried = nil // a regular backend has come back while the request was queued, so allow them all again
 	}
 	if s := w.preferred; s != nil && v.sticky != nil && v.sticky.has(s) && !slices.Contains(w.tried, s) {
 		if ok, held := s.reserve(); ok {
@@ -236,8 +236,8 @@ func (v *poolView) pickAny(w pickRequest) *Backend {
 	return v.policies[w.slot].Pick(avail, w.key)
 }
 
-// pickAnother asks the policy of a large pool again. That is cheaper than a list without the tried backends. If
-// pickAnother returns nil, make that list.
+// pickAnother looks for an untried backend in a large pool by asking the policy several times. That is cheaper than
+// building a list without the tried backends. If pickAnother returns nil, the caller must build that list.
 func (v *poolView) pickAnother(w pickRequest) *Backend {
 	if len(v.avail) <= maxScanned {
 		return nil
@@ -260,7 +260,7 @@ func (v *poolView) pickWithRoom(w pickRequest) pickResult {
 		b := v.policies[w.slot].Pick(candidates, w.key)
 		if ok, held := b.reserve(); ok {
 			return pickResult{b: b, reserved: held}
-		} // else another loop was faster, and there is less room to look for
+		} // else another loop has taken the last place at b, so try again with the backends that are left
 	}
 }
 
@@ -281,8 +281,8 @@ func (w *pickRequest) filter(list []*Backend, wanted func(*Backend) bool) []*Bac
 	return out
 }
 
-// maxScanned is the largest pool in which a policy looks at every backend for each request. For larger pools it keeps
-// an order, so that a request costs no more.
+// maxScanned is the largest pool in which a policy looks at every backend for each request. In larger pools, policies
+// use a strideScheduler or cached counts, so that a pick stays cheap.
 const maxScanned = 32
 
 // strideScheduler orders the turns of many backends (stride scheduling). The backend that is due first is picked; the
@@ -290,22 +290,22 @@ const maxScanned = 32
 // changed list takes effect at the next pick. One loop owns it.
 type strideScheduler struct {
 	slot int
-	list []*Backend // the ordered backends; kept, so that no other list can have the same address
-	heap []turn     // the first is due first
+	list []*Backend // the list that heap refers to; next detects a new list by its address, so this one is kept alive
+	heap []turn     // a min-heap: heap[0] is due first
 }
 
-// turn says when a backend is due. Each turn that it takes adds turnLength / weight.
+// turn says when a backend is due. Each pick of the backend adds turnLength / weight to at.
 type turn struct {
 	at uint64
 	i  int32 // index in list
 }
 
-// turnLength leaves room for 2^40 turns of a backend, and divides by MaxWeight.
+// turnLength is small enough that turn.at overflows only after 2^40 turns of a backend, and is divisible by MaxWeight.
 const turnLength = 1 << 24
 
 func (t turn) before(o turn) bool { return t.at < o.at || t.at == o.at && t.i < o.i }
 
-// next takes the turn of the backend that is due first among avail, which has more than one.
+// next returns the backend in avail that is due first, and schedules its next turn. avail must have several backends.
 func (t *strideScheduler) next(avail []*Backend) *Backend {
 	if len(t.list) != len(avail) || &t.list[0] != &avail[0] {
 		t.reset(avail)
@@ -321,8 +321,8 @@ func (t *strideScheduler) next(avail []*Backend) *Backend {
 
 func stride(b *Backend) uint64 { return turnLength * weightScale / uint64(b.weight.Load()) }
 
-// reset replaces the list by avail. A backend that was there before keeps its place. One that is new, or was
-// away, is due now, and has no turns to make up for.
+// reset replaces the list by avail. A backend that was in the old list keeps its place in the order. A backend that is
+// new or has come back is due now, and does not make up for the turns that it has missed.
 func (t *strideScheduler) reset(avail []*Backend) {
 	fresh, now := len(t.heap) == 0, uint64(0)
 	if !fresh {
@@ -331,7 +331,7 @@ func (t *strideScheduler) reset(avail []*Backend) {
 	t.list, t.heap = avail, t.heap[:0]
 	for i, b := range avail {
 		at := now
-		if !fresh { // a fresh order must ignore turns that were stored by another one
+		if !fresh { // a new scheduler must ignore the turns that an earlier scheduler stored in the backends
 			at = min(max(b.slots[t.slot].turn, now), now+stride(b))
 		}
 		b.slots[t.slot].turn = at
@@ -375,12 +375,12 @@ var _ Policy = Random{}
 // weightTable holds the weights from which Random draws. One loop owns it.
 type weightTable struct {
 	rng  *rand.Rand
-	list []*Backend // the backends of sums; kept, so that no other list can have the same address
+	list []*Backend // the list that sums refers to; Pick detects a new list by its address, so this one is kept alive
 	sums []uint32   // for each backend, the sum of all weights up to its own
 }
 
-// redraws bounds how often to draw again. That is needed if a backend in its slow start has declined, or the
-// same backend was drawn twice.
+// redraws bounds how often Random draws again. It draws again if it has drawn the same backend twice, and, with some
+// probability, if the drawn backend is in slow start.
 const redraws = 8
 
 func newRandom(rng *rand.Rand) Random { return Random{&weightTable{rng: rng}} }
@@ -396,7 +396,7 @@ func (r Random) Pick(avail []*Backend, _ uint64) *Backend {
 	}
 	i, j := l.draw(), l.draw()
 	for k := 0; i == j; k++ {
-		if j = l.draw(); k == redraws { // one backend weighs far more than all others
+		if j = l.draw(); k == redraws { // give up drawing: one backend weighs far more than all others
 			j = (i + 1) % len(avail)
 		}
 	}
@@ -436,7 +436,7 @@ type HashOn string
 // What can be hashed. For a TCP connection, that is only the source.
 const (
 	HashSource HashOn = "source" // the client's address, as a proxy in FrontendConfig.Trusted reports it (the default)
-	HashPath   HashOn = "path"   // of the request's target, without the query
+	HashPath   HashOn = "path"   // the path of the request's target, without the query
 	HashHeader HashOn = "header" // the value of HashConfig.Header; the source if there is none
 )
 
@@ -516,7 +516,8 @@ func (v *poolView) hashKey(r *http1.Request, fwd *forwardedHeaders, peer *[16]by
 	return v.fallbackKey(r, fwd, peer)
 }
 
-// fallbackKey returns the key of a request that neither its path nor a header gives one.
+// fallbackKey returns the key of a request that is not hashed by its path or a header. That is the hash of the client's
+// address, or a random key with RandomFallback.
 func (v *poolView) fallbackKey(r *http1.Request, fwd *forwardedHeaders, peer *[16]byte) uint64 {
 	if on := &v.cfg.Hash; on.On == HashHeader && on.RandomFallback {
 		return rand.Uint64()
@@ -531,8 +532,8 @@ func SourceKey(client netip.Addr) uint64 {
 	return hashBytes(addr[:])
 }
 
-// hashBytes is FNV-1a with the finish of MurmurHash3, so that all bits are good. It has no secret, since both
-// balancers must get the same result.
+// hashBytes is FNV-1a followed by the finalizer of MurmurHash3, which mixes all bits well. It has no secret seed, since
+// all balancers must get the same result.
 func hashBytes[T string | []byte](s T) uint64 {
 	h := uint64(14695981039346656037)
 	for i := range len(s) {
@@ -547,20 +548,21 @@ func mix(h uint64) uint64 {
 	return h ^ h>>33
 }
 
-// Hash picks the same backend for the same key as long as that backend is available, and spreads keys in
-// proportion to the weights. Pools of the same hosts pick the same host, whatever their ports. With a balance factor, a
-// backend may reach its share of the requests in flight. Then its keys go to another backend, always the same one first.
+// Hash picks the same backend for the same key as long as that backend is available, and spreads keys in proportion to
+// the weights. Pools of the same hosts pick the same host, whatever their ports. With a balance factor, a backend that
+// has reached its share of the requests in flight is skipped. Each key then goes to its second choice, which is always
+// the same backend.
 //
 // Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "hash".
 type Hash struct {
-	table  *maglev // of the pool's view to which this policy belongs; nil: none
+	table  *maglev // the table of the poolView that has this policy; may be nil
 	factor int     // HashConfig.BalanceFactor
 	load   *loadCount
 }
 
 var _ Policy = Hash{}
 
-// withTable returns policies, all of them Hash, with a table.
+// withTable returns copies of policies that use the table t. All policies must be of type Hash.
 func withTable(policies []Policy, t *maglev) []Policy {
 	with := make([]Policy, len(policies))
 	for i, p := range policies {
@@ -571,23 +573,24 @@ func withTable(policies []Policy, t *maglev) []Policy {
 	return with
 }
 
-// loadCount counts the requests in flight on the backends of a table. With many backends, it counts only now
-// and then. One loop owns it.
+// loadCount sums the requests in flight on the backends of a table. With more than maxScanned backends, it reuses each
+// sum for countEvery picks. One loop owns it.
 type loadCount struct {
 	of    *maglev
 	total int64
 	age   int
-	_     [40]byte // keeps the next one, of another core, out of the cache line
+	_     [40]byte // keeps another loop's loadCount out of this cache line
 }
 
 // countEvery is how many picks use the same count, if there are many backends.
 const countEvery = 64
 
-// probes bounds the places that are tried to find a backend for a key.
+// probes bounds the table entries that are tried to find a backend for a key.
 const probes = 32
 
-// Pick implements Policy. If the key's backend is not in avail or has its share, further places of the table follow. Their
-// order depends on the key alone, so pools of the same hosts agree on the second choice, too.
+// Pick implements Policy. If the key's backend is not in avail, or has reached its share of the load, Pick tries
+// further entries of the table. Their order depends on the key alone, so pools of the same hosts agree on the second
+// choice, too.
 func (h Hash) Pick(avail []*Backend, key uint64) *Backend {
 	t := h.table
 	if len(avail) == 1 {
@@ -596,7 +599,7 @@ func (h Hash) Pick(avail []*Backend, key uint64) *Backend {
 	if t == nil {
 		return rendezvous(avail, key)
 	}
-	whole := len(t.list) == len(avail) && &t.list[0] == &avail[0] // otherwise some were tried, or are full
+	whole := len(t.list) == len(avail) && &t.list[0] == &avail[0] // false if avail lacks backends that were tried or are full
 	bounded := whole && h.factor != 0
 	var total int64
 	if bounded {
@@ -609,7 +612,7 @@ func (h Hash) Pick(avail []*Backend, key uint64) *Backend {
 		}
 		at = mix(at + 1)
 	}
-	for i := 0; bounded && i < len(avail); i++ { // few backends have room, but at least one does
+	for i := 0; bounded && i < len(avail); i++ { // the probes have missed, but some backend is within its share
 		if b := avail[(key+uint64(i))%uint64(len(avail))]; b.withinShare(h.factor, total, t.weight) {
 			return b
 		}

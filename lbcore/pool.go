@@ -25,15 +25,16 @@ type Pool struct {
 	failureLog logLimiter
 
 	waiting      atomic.Int64 // requests in the queues of all loops
-	deferred     atomic.Int64 // those of them whose clients have given up
-	overtakes    atomic.Int64 // how many other requests have gone on since one was deferred, or a deferred one went on
-	turnAt       atomic.Int64 // when a request last got a place after a wait, by the clock of the loops
+	deferred     atomic.Int64 // the waiting requests whose clients have given up; see queueKey
+	overtakes    atomic.Int64 // requests that have overtaken the deferred ones in a row; see maxOvertakes
+	turnAt       atomic.Int64 // when a queued request last got a backend, by the clock of the loops
 	ejectRefused atomic.Uint64
 	keepsShare   atomic.Bool   // see KeepShare
-	carriesTCP   atomic.Bool   // it has had a TCP session, so a backup may be a second writer
-	checkID      checkIdentity // the checker's
+	carriesTCP   atomic.Bool   // the pool has carried a TCP session, so using a backup could split the writes to a database
+	checkID      checkIdentity // identifies the pool's check configuration; only the checker uses it
 
-	// Subrequests queue up for turn. The one that has it waits for freed, which says that a backend may have room.
+	// Subrequests that find all backends full wait in line by sending to turn, which has room for one. The subrequest
+	// at the front then waits on freed, which signals that a backend may have room.
 	turn, freed chan struct{}
 
 	mu              sync.Mutex // guards the fields below, and the last slot of backends and policies
@@ -42,15 +43,15 @@ type Pool struct {
 	tls             *tlsClient
 	checkTLS        *tlsClient
 	backends        []*Backend
-	former          []formerBackend // the newest last
+	former          []formerBackend // removed backends whose cookies clients may still have, newest last
 	closed          bool
 	peers           PeerView
 	outages         Outages
-	maintenance     []BackendConfig // see SetMaintenance; they are the last of backends
-	nextMaintenance []BackendConfig // it takes effect with the next Set
-	lingering       []*Backend      // they have left, but CloseOnDown spares their connections so far
-	present         server          // it has all connections; zero: see Failback
-	publishTimer    *time.Timer     // publishes waiting changes; nil: none wait
+	maintenance     []BackendConfig // see SetMaintenance; these backends come last in the field backends
+	nextMaintenance []BackendConfig // from SetMaintenance; takes effect with the next Set
+	lingering       []*Backend      // removed backends whose connections CloseOnDown has not closed yet
+	present         server          // the selected backend, which gets all connections (see Failback); zero if none
+	publishTimer    *time.Timer     // publishes delayed changes (see publishDelay); nil if there are none
 }
 
 // Publishing a change scans all backends, or rebuilds the hash table. After a start every backend changes at about the
@@ -61,7 +62,7 @@ const (
 	publishDelay = 2 * time.Millisecond
 )
 
-// poolView is immutable.
+// poolView is the state of a pool as the loops read it. It is immutable: publish replaces it as a whole.
 type poolView struct {
 	pool     *Pool
 	cfg      *PoolConfig
@@ -73,17 +74,17 @@ type poolView struct {
 	slots  []poolSlot  // shared with the Pool: unlike the rest of this view, these counters change
 
 	listed       bool          // Set was called
-	awaitedUntil time.Duration // on the loops' clock: until then a request that finds no backend waits for one
+	awaitedUntil time.Duration // until this time (loops' clock), a request that finds no backend waits for one
 }
 
-// poolSlot is a loop's own part of a pool.
+// poolSlot holds one loop's counters for a pool.
 type poolSlot struct {
 	requests, noBackend, retries    atomic.Uint64
 	queued, queueFull, queueTimeout atomic.Uint64
-	waiting                         atomic.Int64 // how many of queued wait now
+	waiting                         atomic.Int64 // the requests in this loop's queues now
 	retriesRefused                  atomic.Uint64
 	sticky                          stickyCounts
-	retryWindow                     retryWindow // of the retry budget; the loop's alone
+	retryWindow                     retryWindow // state of the retry budget; only this loop uses it
 	responses                       [6]atomic.Uint64
 	latency                         histogram
 	outcomes                        outcomeCounts
@@ -100,8 +101,8 @@ func newPool(p *Proxy, cfg PoolConfig) *Pool {
 	return pool
 }
 
-// choosePolicies is called with p.mu held, or before the pool is shared. Views
-// keep the slice they have.
+// choosePolicies makes a new policy for each slot. It allocates a new slice, since published views still use the old
+// one. It is called with p.mu held, or before the pool is shared.
 func (p *Pool) choosePolicies() {
 	p.policies = make([]Policy, p.proxy.slots())
 	for slot := range p.policies {
@@ -109,7 +110,8 @@ func (p *Pool) choosePolicies() {
 	}
 }
 
-// configureTLS must be called in the same way as choosePolicies.
+// configureTLS makes the TLS clients for requests and checks. It is called with p.mu held, or before the pool is
+// shared.
 func (p *Pool) configureTLS() {
 	p.tls = newTLSClient(p.cfg.TLS, p.cfg.alpn())
 	switch c := &p.cfg.Check; {
@@ -171,8 +173,9 @@ func (p *Pool) SetMaintenance(backends []BackendConfig) {
 	p.nextMaintenance = slices.Clone(backends)
 }
 
-// KeepShare says whether splits choose the pool even without a backend. That suits a pool in maintenance, whose clients
-// should get a 503 and not another pool. Turn it on before Set takes the backends away.
+// KeepShare says whether a rule that splits traffic between pools still gives this pool its share while it has no
+// backend. That suits a pool in maintenance, whose clients should get a 503 and not another pool. Turn it on before Set
+// takes the backends away.
 func (p *Pool) KeepShare(on bool) { p.keepsShare.Store(on) }
 
 // inMaintenance returns the backends in maintenance whose connections CloseOnDown spares. p.mu is held.
@@ -183,7 +186,7 @@ func (p *Pool) inMaintenance() []BackendConfig {
 	return slices.DeleteFunc(slices.Clone(p.maintenance), func(c BackendConfig) bool { return p.replaced(c.address) })
 }
 
-// replace is called with p.mu held.
+// replace makes set and p.maintenance the backends of the pool, and publishes the change. p.mu is held.
 func (p *Pool) replace(set []BackendConfig) {
 	old := make(map[string]*Backend, len(p.backends))
 	for _, b := range p.backends {
@@ -263,7 +266,8 @@ func (p *Pool) publish() {
 	p.wakeQueues()
 }
 
-// refresh is called by the checker after a state has changed.
+// refresh publishes the pool's state, at once or after publishDelay. The checker calls it after a backend's state has
+// changed.
 func (p *Pool) refresh() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -371,7 +375,7 @@ func newLease(got pickResult) *Lease {
 func (p *Pool) Backends() iter.Seq[*BackendSnapshot] {
 	return func(yield func(*BackendSnapshot) bool) {
 		p.mu.Lock()
-		backends, v := p.backends, p.view.Load() // replaced, never changed
+		backends, v := p.backends, p.view.Load() // safe to use after Unlock: both are replaced, never modified
 		inherited := p.lingeringSessions()
 		p.mu.Unlock()
 		var s BackendSnapshot
@@ -413,7 +417,7 @@ func (p *Pool) summary() PoolSnapshot {
 	return p.totals()
 }
 
-// totals is called with p.mu held.
+// totals returns the snapshot of the pool without its backends. p.mu is held.
 func (p *Pool) totals() PoolSnapshot {
 	v := p.view.Load()
 	s := PoolSnapshot{Name: p.name, Policy: p.cfg.Policy, Check: v.checkKind(), Up: len(v.avail) + len(v.avoided), Waiting: max(0, p.waiting.Load()), OnBackup: v.onBackups, Panic: v.panicMode}
@@ -448,7 +452,7 @@ func (c *PoolCounters) add(n *poolSlot) {
 // healthChanged is called by the checker after a backend went up or down.
 func (p *Pool) healthChanged(b *Backend, st *healthStatus, since time.Time) {
 	p.refresh()
-	if b.maint.Load() { // no check has said so
+	if b.maint.Load() { // maintenance has caused the change, not a check, so do not count or log it
 		return
 	}
 	b.countChange(st.up)
@@ -461,19 +465,20 @@ func (p *Pool) healthChanged(b *Backend, st *healthStatus, since time.Time) {
 	p.proxy.engine.backendGone(b)
 }
 
-// tiers are the backends of a pool that get requests. Usually these are the ones that are up, and backups only
-// while no other is up. If fewer than a threshold are up, all that have ever been checked get requests. In that
-// case, wrong checks or an overload are more likely than so many deaths at once (like Envoy's panic threshold).
+// tiers are the backends of a pool that get requests. Usually these are the regular backends that are up, or the
+// backups if no regular backend is up. If fewer than PanicThreshold percent are up, all regular backends that have ever
+// been checked get requests. Faulty checks or an overload are then more likely than so many real failures at once (like
+// Envoy's panic threshold).
 type tiers struct {
 	avail     []*Backend
-	onBackups bool // avail are the backups
-	panicMode bool // avail are all, whatever their checks say
+	onBackups bool // avail holds the backups
+	panicMode bool // avail holds all regular backends, whatever their checks say
 	unchecked bool // the first check of a backend has not ended yet
 
 	stickOnly  []*Backend // get requests that stick to them, and no others
-	avoided    []*Backend // suspects: they get the requests that stick to them, and those that no other is left for
+	avoided    []*Backend // suspects, which get only sticky requests, and requests with no other backend left
 	spares     []*Backend // backups that are up, but not in use: the last resort of a request that was refused
-	allSuspect bool       // so none is avoided
+	allSuspect bool       // all backends in avail are suspect, so none is avoided
 }
 
 // avoidSuspects takes the suspects out of avail, unless all are suspect: then the fault is probably on this side.
@@ -543,7 +548,7 @@ func (p *Pool) logTierChange(old, now tiers) {
 		log.Info("enough backends are up again; sending requests only to them")
 	}
 	switch {
-	case p.present.id != "": // it is chosen by another rule, which logs itself
+	case p.present.id != "": // presentTiers has selected the backend, and logs its own changes
 	case now.onBackups && !old.onBackups:
 		log.Warn("no regular backend is up; sending requests to the backups")
 	case old.onBackups && !now.onBackups && len(now.avail) > 0:
@@ -564,8 +569,8 @@ const (
 	maxQueueTimeout     = 10 * time.Minute
 )
 
-// maxConn returns how many requests a backend may have in flight, on all loops together. A bound costs one word
-// that the loops share.
+// maxConn returns how many requests a backend may have in flight, on all loops together, or 0 for no limit. A limit has
+// a cost: all loops must then update one shared counter, b.reservations.
 func (b *Backend) maxConn() int64 {
 	if own := b.ownMaxConn.Load(); own != 0 || b.pool == nil {
 		return own
@@ -573,8 +578,8 @@ func (b *Backend) maxConn() int64 {
 	return int64(b.pool.view.Load().cfg.MaxConn)
 }
 
-// reserve takes a place within the bound. reserved says that there is a bound, so that unreserve must give the place
-// back.
+// reserve takes a place within the backend's maxConn, and ok reports whether there was room. held is true if the caller
+// must give the place back with unreserve. It is false if the backend has no limit.
 func (b *Backend) reserve() (ok, held bool) {
 	maximum := b.maxConn()
 	if maximum == 0 {
@@ -616,8 +621,8 @@ func (p *Pool) stopWaiting() {
 
 func (p *Pool) onlyDeferredWait() bool { return p.waiting.Load() <= p.deferred.Load() }
 
-// wakeQueues makes every loop check whether its waiting requests can go on. It must be called AFTER a place
-// has become free. Requests count as waiting BEFORE they look for the last time. So none is forgotten.
+// wakeQueues makes every loop check whether its waiting requests can go on. Call it AFTER a place has become free. A
+// request is counted in p.waiting BEFORE its last look for a place, so no wake-up is lost.
 func (p *Pool) wakeQueues() {
 	if p.waiting.Load() > 0 {
 		p.proxy.engine.wakeQueues(p)

@@ -2,13 +2,13 @@ package lbcore
 
 import "time"
 
-// Some servers, such as Apache's prefork, give each connection a worker for as long as it is open. A new connection then
-// waits in their listen queue while our kept ones hold all workers. So for each new connection whose answer is overdue,
-// one kept connection is closed: an idle one, or else the next one that becomes idle. If the server was only slow, that
-// costs one handshake.
+// Some servers, such as Apache's prefork, give each connection a worker for as long as it is open. If our kept-alive
+// connections hold all workers, a new connection waits in the server's listen queue. So for each new connection whose
+// answer is overdue, the proxy closes one kept-alive connection: an idle one, or else the next one that becomes idle.
+// If the server was only slow, that costs one handshake.
 
-// observeResponseTime learns how long the backend usually takes. A first request counts little, since it may have waited
-// for a worker.
+// observeResponseTime updates the moving average of the backend's response time. The first request on a connection has
+// less weight, since it may have waited for a worker.
 func (u *upstream) observeResponseTime(took time.Duration) {
 	switch s := u.slot(); {
 	case s.responseTime == 0:
@@ -20,7 +20,8 @@ func (u *upstream) observeResponseTime(took time.Duration) {
 	}
 }
 
-// awaitWorker handles the first request on a connection, which is acknowledged but not answered.
+// awaitWorker handles the first request on a connection when the backend's host has acknowledged it, but no response
+// has come. Once the response is overdue, awaitWorker frees one of the server's workers.
 func (x *exchange) awaitWorker() {
 	due := x.rec.connectedAt + x.up.slot().responseTime*3/2
 	if x.w.Now() < due {
@@ -30,10 +31,11 @@ func (x *exchange) awaitWorker() {
 	x.w.engine.freeWorker(x.up.b)
 }
 
-// freeWorker has one kept connection to b closed. Any goroutine may call it.
+// freeWorker asks the loops to close one kept-alive connection to b, which frees a worker of that server. Any goroutine
+// may call it.
 func (e *engine) freeWorker(b *Backend) {
 	if b.workersWanted.Load() > b.inFlight() {
-		return // no more than the requests and one check can be waiting
+		return // enough are asked for: only the requests in flight and one check can be waiting for a worker
 	}
 	b.workersWanted.Add(1)
 	for _, w := range e.workers {

@@ -42,8 +42,8 @@ func (c *HTTP2Config) windows() (stream, conn int) {
 	return stream, cmp.Or(c.Window, max(DefaultH2Window, stream))
 }
 
-// quicWindows returns the sizes up to which the windows of HTTP/3 grow, if they may gain that much together. quic-go never
-// shrinks a window, so one stream gets only a quarter.
+// quicWindows returns the sizes up to which the flow-control windows of HTTP/3 may grow. growth is how many bytes the
+// connection may gain in total. One stream gets only a quarter of that, since quic-go never shrinks a window.
 func (c *HTTP2Config) quicWindows(growth int) (stream, conn int) {
 	stream, conn = c.windows()
 	switch {
@@ -114,22 +114,22 @@ func (c *PoolConfig) alpn() string {
 
 // HTTP2Counters only grow, except for Current.
 type HTTP2Counters struct {
-	Connections uint64 // that speak HTTP/2
-	Current     int64  // current: those of them that are open
-	Streams     uint64 // opened
-	Refused     uint64 // of these, refused because of MaxStreams, or of too many early cancels
+	Connections uint64 // connections that have spoken HTTP/2
+	Current     int64  // those connections that are open now
+	Streams     uint64 // streams that clients have opened
+	Refused     uint64 // streams refused because of MaxStreams, or because the client canceled too many early
 	ResetsIn    uint64 // streams that clients have reset
 	ResetsOut   uint64 // streams that we have reset
-	Leaves      uint64 // connections whose client was asked to leave (GOAWAY): by a drain, or because the frontend was left out
-	Protocol    uint64 // connections that were closed for what the client has sent
+	Leaves      uint64 // connections that got a GOAWAY, as in a drain or after their frontend was removed
+	Protocol    uint64 // connections that were closed for a client's protocol error
 	Floods      HTTP2Floods
 }
 
 // HTTP2Floods counts connections that were closed because they cost too much, by the reason.
 type HTTP2Floods struct {
-	Resets  uint64 // streams that came to nothing
-	Frames  uint64 // frames that carry nothing
-	Headers uint64 // header blocks without end
+	Resets  uint64 // too many streams that ended in a reset
+	Frames  uint64 // too many frames without useful content
+	Headers uint64 // a header block that did not end
 }
 
 // http2Counts are written by one loop.

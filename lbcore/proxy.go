@@ -26,7 +26,7 @@ type Proxy struct {
 	changes chan struct{}
 	sink    *logSink
 
-	draining atomic.Pointer[[]netip.Addr] // read by loops before each response; nil: no drain; see DrainTo
+	draining atomic.Pointer[[]netip.Addr] // the addresses given to DrainTo; nil: no drain. Loops read it before each response
 
 	mu        sync.Mutex // guards the fields below; taken before Pool.mu
 	started   bool
@@ -68,8 +68,8 @@ func newProxy(cfg Config) *Proxy {
 	return p
 }
 
-// slots is the number of places for state that is kept per loop: one for each
-// loop, and the last for callers outside.
+// slots returns the length of the slices that hold state per loop. Each loop has one slot, and the last slot is for
+// callers outside the loops.
 func (p *Proxy) slots() int { return p.cfg.Loops + 1 }
 
 // Run serves until ctx ends or a loop fails, and returns when all loops and
@@ -184,7 +184,7 @@ func (p *Proxy) setFrontends(set []FrontendConfig) error {
 	}
 	for _, c := range set {
 		if f := next[c.Name]; f.view.Load() == nil {
-			f.configure(c, p.pools, vouched) // before its first connection
+			f.configure(c, p.pools, vouched) // a new frontend needs a view before its first connection arrives
 		}
 	}
 	if p.limits.early != nil {
@@ -307,10 +307,10 @@ func validateSet[T any](set []T, complete func(T) (T, error), name func(T) strin
 // were left out.
 type ConnCounts struct {
 	Total int64
-	// InFlight have a request under way: from the first byte of its head until the kernel has the last byte of
-	// its response.
+	// InFlight counts the connections with a request under way: from the first byte of its head until the kernel has
+	// the last byte of its response.
 	InFlight int64
-	// Tunnels were upgraded to another protocol; they are not InFlight.
+	// Tunnels counts the connections that were upgraded to another protocol. They are not in InFlight.
 	Tunnels int64
 }
 
@@ -346,8 +346,9 @@ func (p *Proxy) Resume() {
 // their clients may have moved to another host, so that dead connections do not hold their backends for long.
 func (p *Proxy) ProbeClients(addrs ...netip.Addr) { p.engine.probeClients(addrs, drainProbes) }
 
-// PingClients sends the silent TCP clients of these addresses one or two keepalive probes, within the next 3 s. A client that has
-// left answers with a reset. Unlike [Proxy.ProbeClients], it keeps those that do not answer, since the way to them may be down.
+// PingClients sends the silent TCP clients of these addresses one or two keepalive probes, within the next 3 s. A
+// client that has closed its connection answers with a reset. Unlike [Proxy.ProbeClients], PingClients keeps the
+// connections of clients that do not answer, since the network path to them may be down.
 func (p *Proxy) PingClients(addrs ...netip.Addr) { p.engine.probeClients(addrs, pings) }
 
 // probeKind says how eagerly dead clients are looked for. A greater kind overrides a lesser one.

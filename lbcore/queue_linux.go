@@ -11,19 +11,20 @@ type queue struct {
 	queueKey
 	w           *worker
 	first, last *exchange
-	timer       loop.Timer // for the first one's deadline
+	timer       loop.Timer // fires at the deadline of the first request
 }
 
-// queueKey names one of the two queues that a loop can have for a pool. The deferred queue holds the POSTs whose clients have
-// given up. They are still sent, but after the others. Otherwise the next clients would wait behind them and give up, too, and
-// an app that was slow once would never catch up.
+// queueKey names one of the two queues that a loop can have for a pool. The deferred queue holds the POSTs whose
+// clients have given up. These requests are still sent, but after those in the normal queue. Otherwise the next clients
+// would wait behind them and give up, too, and an app that was slow once would never catch up.
 type queueKey struct {
 	pool     *Pool
 	deferred bool
 }
 
-// maxOvertakes is how many requests may overtake the deferred ones in a row. So a pool that is always busy still gets them.
-// The count begins anew whenever a client gives up, since an overloaded pool needs every place to catch up.
+// maxOvertakes is how many requests in a row may overtake the deferred requests, so that these are sent even if the
+// pool is always busy. The count restarts whenever a client gives up, since an overloaded pool needs all its capacity
+// to catch up.
 const maxOvertakes = 16
 
 // maxOvertime is how much longer than QueueTimeout a deferred request may wait; see queue.deadline.
@@ -36,7 +37,7 @@ type queueEntry struct {
 	until      time.Duration
 }
 
-// enqueue queues the request until a backend has room. If it cannot wait, it is answered.
+// enqueue queues the request until a backend has room. If the queue is full, the client gets a 503.
 func (x *exchange) enqueue() {
 	p := x.pool.pool
 	n := &p.slots[x.w.slot]
@@ -53,8 +54,9 @@ func (x *exchange) enqueue() {
 	p.wakeQueues() // a place may have become free since the last pick
 }
 
-// deferInQueue moves a queued request to the deferred queue if its client has given up. A PUT keeps its place, since it would
-// overwrite what its client has written since. So does any request while the deferred queue is full.
+// deferInQueue moves a queued request to the deferred queue if its client has given up. A PUT or DELETE keeps its
+// place, since running it late could overwrite what its client has written since. If the deferred queue is full, every
+// request keeps its place.
 func (x *exchange) deferInQueue() {
 	q, until := x.queued.queue, x.queued.until
 	if q == nil || q.deferred || x.effect != anyEffect || !x.outlivesClient() || !gaveUp(x.closedAfter()) {
@@ -67,10 +69,11 @@ func (x *exchange) deferInQueue() {
 	x.unlinkFromQueue()
 	x.joinQueue(queueKey{q.pool, true}, until)
 	q.pool.overtakes.Store(0)
-	q.pool.wakeQueues() // it may have been the one that the deferred requests waited for
+	q.pool.wakeQueues() // x may have been the last normal request, in which case the deferred ones may go on
 }
 
-// joinQueue puts the request into a queue. A deferred request goes before those that came later.
+// joinQueue puts the request into a queue, with the deadline until. The normal queue is in order of arrival. The
+// deferred queue is sorted by deadline, so a request goes before those that arrived later.
 func (x *exchange) joinQueue(key queueKey, until time.Duration) {
 	q := x.w.queues[key]
 	if q == nil {
@@ -127,8 +130,9 @@ func (x *exchange) unlinkFromQueue() {
 	}
 }
 
-// maxSkipped bounds how many requests are passed over to find others that can go on. These are the ones that wait for
-// certain backends: for their own (sticky, or a strict hash), or for those on which they were not tried yet.
+// maxSkipped bounds how many requests serve skips to find others that can go on. A request is skipped if it can use
+// only certain backends, and these are full: its own backend (sticky, or a strict hash), or the backends on which it
+// was not tried yet.
 const maxSkipped = 256
 
 // serve sends waiting requests as long as there is room for them.
@@ -154,7 +158,8 @@ func (q *queue) serve() {
 	}
 }
 
-// hasTurn reports whether a request of this queue may take a free place now.
+// hasTurn reports whether x, a request in this queue, may take a free place now. A deferred request may do so only if
+// no normal request waits, if it has been overtaken often enough, or if deferred requests use up too many connections.
 func (q *queue) hasTurn(x *exchange) bool {
 	return !q.deferred || q.pool.onlyDeferredWait() || q.pool.overtakes.Load() >= maxOvertakes || q.crowds(x.c)
 }
@@ -169,9 +174,10 @@ func (q *queue) countTurn() {
 	}
 }
 
-// deadline returns when the first request is given up. A deferred request must not be lost because it has let others go
-// first, so its time counts from the last turn of any request. That holds only while there is plenty of room in the deferred
-// queue and for connections, because abandoned requests would otherwise be in the way of the others.
+// deadline returns when the first request in the queue times out. A deferred request must not be lost because it has
+// let others go first, so its QueueTimeout counts from the last time that any queued request got a backend. That
+// extension applies only while the deferred queue is at most half full and connections are not scarce (see crowds),
+// because abandoned requests would otherwise be in the way of the others.
 func (q *queue) deadline() time.Duration {
 	until, cfg := q.first.queued.until, q.first.pool.cfg
 	if !q.deferred || q.pool.deferred.Load() > int64(*cfg.Queue/2) || q.crowds(q.first.c) {
@@ -180,7 +186,8 @@ func (q *queue) deadline() time.Duration {
 	return min(max(until, time.Duration(q.pool.turnAt.Load())+cfg.QueueTimeout), until+maxOvertime)
 }
 
-// crowds reports whether the deferred requests may hold more connections than are left, under a limit that counts c.
+// crowds reports whether deferred requests, which keep their client connections open, are crowding out new clients.
+// That is so if they may hold more connections than are still free under any connection limit that applies to c.
 func (q *queue) crowds(c *client) bool {
 	deferred, cfg, w := q.pool.deferred.Load(), &c.f.view.Load().cfg, c.w
 	tight := func(open int64, limit int) bool { return limit > 0 && min(deferred, open) > int64(limit)-open }
@@ -204,7 +211,7 @@ func (q *queue) Expired() {
 	}
 }
 
-// wakeQueues is called from any goroutine.
+// wakeQueues makes each loop that has requests waiting for p serve its queues. It may be called from any goroutine.
 func (e *engine) wakeQueues(p *Pool) {
 	for _, w := range e.workers {
 		if p.slots[w.slot].waiting.Load() > 0 && !w.wakePosted.Swap(true) {
@@ -216,7 +223,7 @@ func (e *engine) wakeQueues(p *Pool) {
 // serveWaiting lets queued requests go on. It runs on the loop, outside of any exchange.
 func (w *worker) serveWaiting() {
 	w.wakePosted.Store(false)
-	for _, deferred := range []bool{true, false} { // a deferred queue goes on only if it has its turn
+	for _, deferred := range []bool{true, false} { // deferred queues come first, but hasTurn usually holds them back
 		for _, q := range w.queues {
 			if q.deferred == deferred {
 				q.serve()

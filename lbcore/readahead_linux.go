@@ -8,25 +8,28 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
-// Each read of a body or a tunnel first asks how much it may take. budget.Pace decides that, and this file sizes the
-// buffers of the two sockets to match. A stream has no socket of its own; its window does the same job.
+// Before each read of a body or a tunnel, the relay asks budget.Pace how much it may read ahead of the receiver. This
+// file sizes the buffers of the sender's and the receiver's sockets to match. An HTTP/2 stream has no socket of its
+// own; its flow-control window does the same job.
 
-// readAhead is that part of a relay.
+// readAhead is the part of a relay that limits how far it reads ahead of its receiver.
 type readAhead struct {
-	pace  budget.Pace
-	spool int // see budget.Budget.Spool
+	pace budget.Pace
+	// spool is extra room, in bytes, in the receive buffer of the backend's socket. It lets the app finish its response
+	// although the client is slow. See budget.Budget.Spool.
+	spool int
 
-	live  bool // a tunnel, or see exchange.treatsAsLive
+	live  bool // the data may be a live stream: a tunnel, or a response for which treatsAsLive is true
 	burst budget.Burst
-	lags  bool // see lagging
+	lags  bool // the relay is in worker.lagging
 
-	// As of the end of the last turn:
+	// The state at the last call of endTurn:
 	moved   uint64
-	waiting bool // for the receiver
-	busy    bool // counted in engine.busyRelays
+	waiting bool // data was waiting for the receiver
+	busy    bool // the relay is counted in engine.busyRelays
 }
 
-// noSocket stands for the socket of a stream.
+// noSocket is the result of ownSocket for an HTTP/2 stream, which shares the socket of its connection.
 const noSocket = -1
 
 func (c *client) ownSocket() int {
@@ -89,14 +92,16 @@ func (x *exchange) endTurn() {
 	x.toBackend.endTurn(x.w, x.rec.in, x.up != nil && x.upstreamPending())
 }
 
-// treatsAsLive reports whether the response does without a whole spool. What may be a download can do so only if the client
-// has a socket of its own, in which it can wait instead.
+// treatsAsLive reports whether the response is handled as a live stream, which gets a spool only for bursts. Audio or
+// video may also be a download. It counts as live only if the client has a socket of its own, where the data can wait
+// instead of in a spool.
 func (x *exchange) treatsAsLive() bool {
 	l := x.resp.Liveness()
 	return l == http1.Live || l == http1.MayBeLive && x.c.ownSocket() != noSocket
 }
 
-// spoolResponse makes room for what the client does not take yet.
+// spoolResponse enlarges socket buffers for the part of the response that a slow client has not received yet, so that
+// the app can finish sooner.
 func (x *exchange) spoolResponse() {
 	r, sender := &x.toClient, x.up.ownSocket()
 	bursts := r.live && r.burst.Lasts(x.w.Now(), x.up.readable)
@@ -109,8 +114,9 @@ func (x *exchange) spoolResponse() {
 	case !r.live && r.spool == 0:
 		r.growSpool(x.w, sender, cmp.Or(r.body.Rest(), budget.UnknownRest))
 	}
-	// Streams that never end may hold all spools. The client's socket then takes the end of a download. Used sooner, it would
-	// not free the app sooner, but make it wait longer between its writes.
+	// Endless streams may have used up all the room for spools. A download without a spool then gets a larger buffer in
+	// the client's socket, but only near its end. Earlier, that buffer would not free the app any sooner, and would
+	// make the app wait longer between its writes.
 	foundNoRoom := r.spool == 0 && r.body.Rest() <= budget.UnknownRest
 	if client := x.c.ownSocket(); (r.live || foundNoRoom) && !r.lags && !r.hasWholeSpool(x.w) && client != noSocket {
 		x.w.lagging.add(x.w, &r.readAhead, client)
@@ -118,13 +124,15 @@ func (x *exchange) spoolResponse() {
 	}
 }
 
-// hasWholeSpool reports whether the relay has all the room that it can get. It then leaves that of lagging to the others.
+// hasWholeSpool reports whether the relay has the largest possible spool. Such a relay does not count as lagging, which
+// leaves more of budget.Budget.LagRoom to the others.
 func (r *readAhead) hasWholeSpool(w *worker) bool {
 	b, _ := w.engine.spoolBudget()
 	return int64(r.spool) >= b.LargestSpool()
 }
 
-// growSpool fits the spool to the bytes that are expected. The relay must be busy.
+// growSpool enlarges the spool for the rest bytes that are still expected, if the budget allows. The relay must be
+// busy, since engine.spooled counts only the spools of busy relays.
 func (r *readAhead) growSpool(w *worker, sender int, rest int64) {
 	spool := w.engine.spool(rest, r.spool)
 	if spool <= r.spool {
@@ -138,8 +146,8 @@ func (r *readAhead) growSpool(w *worker, sender int, rest int64) {
 	}
 }
 
-// endTurn counts a relay as busy while it waits for its receiver or moves data in bulk. So quiet tunnels do not lessen
-// the share of the others.
+// endTurn counts a relay as busy while it waits for its receiver or moves data in bulk. Only busy relays divide the
+// memory for reading ahead, so quiet tunnels do not reduce the share of the others.
 func (r *readAhead) endTurn(w *worker, moved uint64, waiting bool) {
 	r.setBusy(w, waiting || r.pace.Large() && moved-r.moved >= budget.MinAhead)
 	r.waiting, r.moved = waiting, moved

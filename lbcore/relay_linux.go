@@ -11,18 +11,18 @@ import (
 // other side has not taken yet.
 type relay struct {
 	body    http1.BodyReader
-	framing http1.BodyKind // as the receiver gets it
-	done    bool           // everything has come; a response of our own is complete at once
+	framing http1.BodyKind // how the body is framed for the receiver
+	done    bool           // the whole body has been read; true from the start for a response that the proxy makes
 	readAhead
 
 	filter bodyFilter // nil: the body is passed on as it is
 
-	out     []byte // waits for the receiver, which has taken the first written bytes
+	out     []byte // bytes for the receiver; out[:written] has been sent
 	written int
-	pipe    *loop.Pipe // waits to be sent after out; nil: nothing does
+	pipe    *loop.Pipe // spliced bytes to be sent after out; nil if there are none
 }
 
-// reset forgets everything.
+// reset releases the relay's buffers, pipe and filter, and returns it to its zero value.
 func (r *relay) reset(w *worker) {
 	r.free(w)
 	r.setBusy(w, false)
@@ -49,7 +49,7 @@ func (r *relay) buffer(w *worker, b []byte) {
 	}
 }
 
-// advance records that the receiver has taken n bytes of out. It reports whether these were the last.
+// advance records that the receiver has taken n bytes of out. It reports whether all of out has now been sent.
 func (r *relay) advance(w *worker, n int) bool {
 	if r.written += n; r.written < len(r.out) {
 		return false
@@ -64,9 +64,9 @@ func (r *relay) free(w *worker) {
 	r.out, r.written = nil, 0
 }
 
-// frame appends the part of the body that in holds to dst, framed for the receiver. rest has the bytes that follow the
-// body. If possible, out is a part of in, so that nothing is copied. more says that the sender can send more at
-// once.
+// frame takes the body bytes from in, frames them for the receiver, and appends them to dst. rest has the bytes of in
+// that follow the body. If possible, out is a part of in, so that nothing is copied. more says that further input is
+// ready to be read, so a filter need not flush its output yet.
 func (r *relay) frame(dst, in []byte, more bool) (out, rest []byte, err *http1.Error) {
 	for {
 		part, n, done, err := r.body.Next(in)
@@ -97,7 +97,7 @@ func (r *relay) frame(dst, in []byte, more bool) (out, rest []byte, err *http1.E
 	}
 }
 
-// splice makes the next part of the body, which is in p, wait for the receiver.
+// splice queues the pipe p, which holds the next part of the body, for sending to the receiver.
 func (r *relay) splice(p *loop.Pipe) {
 	r.body.Advance(int64(p.Held()))
 	r.done, r.pipe = r.body.Done(), p
@@ -116,12 +116,13 @@ func (r *relay) transform(part []byte, last, flush bool) []byte {
 // There is one read buffer for each loop. A connection owns buffers only while something waits in them.
 const (
 	readSize    = 64 << 10
-	firstRead   = 16 << 10 // of a response: bytes that come with its head are copied, the rest may be spliced
+	firstRead   = 16 << 10 // limits a response's first read, since bytes read with the head cannot be spliced
 	smallBuffer = 4 << 10
 	bigBuffer   = readSize + 8<<10 // one read, plus the fields and chunk lines that we add
 )
 
-// bufferSizes has a size for each read that budget.Pace allows, and keptBuffers how many unused ones a loop keeps.
+// bufferSizes has a buffer size for each read size that budget.Pace allows. keptBuffers says how many unused buffers of
+// each size a loop keeps.
 var (
 	bufferSizes = [...]int{smallBuffer, bigBuffer / 8, bigBuffer / 4, bigBuffer / 2, bigBuffer}
 	keptBuffers = [len(bufferSizes)]int{256, 64, 64, 32, 64}

@@ -12,7 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/trace"
 )
 
-// grpcType begins the Content-Type of a call of gRPC.
+// grpcType is the prefix of the Content-Type of a gRPC call.
 var grpcType = []byte("application/grpc")
 
 // begin starts the exchange for the head in x.req, which was the first n bytes
@@ -144,7 +144,7 @@ func (x *exchange) appendHead(dst []byte, changes *http1.Fields) []byte {
 	}
 	f.HostField = fwd.hostField
 	if f.Trusted && len(fwd.trustedField) > 0 {
-		client = x.source // backends look at the last address of X-Forwarded-For, and do not know that header
+		client = x.source // backends read the last address in X-Forwarded-For, not the TrustedHeader
 	}
 	if fwd.xForwarded {
 		f.Client, f.Port, f.Proto = client.AppendTo(addr[:0]), x.clientPort(), x.scheme()
@@ -214,7 +214,8 @@ func (x *exchange) flushRequest() bool {
 	return true
 }
 
-// stopWritingUpstream records that the backend no longer accepts the request. It may have answered already, so go on reading.
+// stopWritingUpstream records that the backend no longer accepts the request. The backend may have answered already, so
+// reading goes on.
 func (x *exchange) stopWritingUpstream() {
 	x.upstreamWriteClosed = true
 	x.up.readable = true
@@ -226,7 +227,7 @@ func (x *exchange) stopWritingUpstream() {
 	}
 }
 
-// readBody passes on more of the request's body. Nothing is waiting to be sent.
+// readBody reads more of the request's body, and passes it on. Call it only when no earlier bytes wait for the backend.
 func (x *exchange) readBody() bool {
 	limit := x.uploadLimit()
 	if more, ok := x.spliceBody(limit); ok {

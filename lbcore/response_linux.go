@@ -7,7 +7,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
-// errorPage returns the local reply with this status. Its body is the frontend's page, or else a line of text.
+// errorPage returns the local reply with this status. Its body is the pool's error page, or else the frontend's, or
+// else a line of text.
 func (x *exchange) errorPage(status int) http1.LocalReply {
 	page := x.view.cfg.ErrorPages[status]
 	if x.pool != nil {
@@ -58,7 +59,7 @@ func (x *exchange) sendLocalReply() {
 	x.toClient.out = appendLocalReply(out, a)
 }
 
-// appendLocalReply gives an error without a page its line of text.
+// appendLocalReply appends the response a to dst. An error without a configured page gets a line of text as its body.
 func appendLocalReply(dst []byte, a *http1.LocalReply) []byte {
 	if a.NoStore && a.Body == nil {
 		return http1.AppendError(dst, a)
@@ -157,7 +158,7 @@ func (x *exchange) forwardResponse(data []byte) {
 	if s := x.c.via.stream; s != nil {
 		x.toClient.passEnd(s.s)
 	}
-	x.deliver(out) // out may lie in x.rin
+	x.deliver(out) // out may point into x.partialHead, so deliver it before that is freed
 	x.w.put(x.partialHead)
 	x.partialHead = nil
 	if err != nil {
@@ -178,7 +179,7 @@ func (x *exchange) checkResponse() error {
 	return nil
 }
 
-// savePartialHead stores an incomplete head. Unless x.rin is empty, data is a part of it.
+// savePartialHead stores an incomplete head in x.partialHead. If x.partialHead is not empty, data must be a part of it.
 func (x *exchange) savePartialHead(data []byte) {
 	switch {
 	case len(data) == 0: // the next head has not begun yet
@@ -210,8 +211,9 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 		}
 	}
 	framing := r.Framing(p)
-	// A client that has left responds with a reset, which ends its request. That must not follow from a mere "100 Continue",
-	// but must end an app that reports its progress for ever.
+	// If the client left while its request was queued, any byte sent to it provokes a reset, which aborts the request.
+	// So the first interim response, such as "100 Continue", is not sent to such a client. Later ones are, so that the
+	// reset stops an app that would report its progress for ever.
 	if final || !x.leftInQueue || x.interim > 1 {
 		out = http1.AppendResponse(out, p, &r)
 	}
