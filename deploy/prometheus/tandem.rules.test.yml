@@ -14,6 +14,8 @@ tests:
       - {series: 'tandem_vip_state{job="tandem",instance="lb1",group="default",state="backup"}', values: "0x60 stale"}
       - {series: 'tandem_vip_state{job="tandem",instance="lb2",group="default",state="active"}', values: "0x60 1x60"}
       - {series: 'tandem_vip_state{job="tandem",instance="lb2",group="default",state="backup"}', values: "1x60 0x60"}
+      - {series: 'tandem_vip_spare_balancers{job="tandem",instance="lb1",group="default"}', values: "1x60 stale"}
+      - {series: 'tandem_vip_spare_balancers{job="tandem",instance="lb2",group="default"}', values: "_x61 0x60"}
     alert_rule_test:
       - {eval_time: 5m, alertname: TandemNobodyIsActive, exp_alerts: []}
       - {eval_time: 5m, alertname: TandemNoBackup, exp_alerts: []}
@@ -218,6 +220,7 @@ tests:
       - {series: 'tandem_pool_backends{job="tandem",instance="lb1",pool="web",state="up"}', values: "0x60"}
       - {series: 'tandem_pool_backends{job="tandem",instance="lb2",pool="web",state="up"}', values: "2x20 0x40"}
       - {series: 'tandem_pool_backends{job="tandem",instance="lb1",pool="web",state="down"}', values: "0x20 3x40"}
+      - {series: 'tandem_pool_backends_missing{job="tandem",instance="lb1",pool="web"}', values: "0x20 3x40"}
       - {series: 'tandem_report_age_seconds{job="tandem",instance="lb1",process="proxy"}', values: "1x60"}
       - {series: 'tandem_report_age_seconds{job="tandem",instance="lb2",process="proxy"}', values: "9x60"}
       - {series: 'tandem_frontend_responses_total{job="tandem",instance="lb1",frontend="http",class="2xx"}', values: "0+1000x60"}
@@ -319,7 +322,7 @@ tests:
       - {series: 'up{job="tandem", instance="lb2"}', values: 1x20}
       - {series: 'tandem_vip_state{job="tandem", instance="lb1", group="default", state="active"}', values: 1x20}
       - {series: 'tandem_vip_state{job="tandem", instance="lb2", group="default", state="backup"}', values: 1x20}
-      - {series: 'tandem_vip_ready{job="tandem", instance="lb2", group="default"}', values: 1x9 0x10}
+      - {series: 'tandem_vip_spare_balancers{job="tandem", instance="lb1", group="default"}', values: 1x9 0x10}
     alert_rule_test:
       - {eval_time: 2m, alertname: TandemNoBackup, exp_alerts: []}
       - eval_time: 5m

@@ -23,15 +23,8 @@ groups:
           action: "They cannot hear each other in any way. Look at the network between them, then at tandem status on both."
 
       - alert: TandemNoBackup
-        # The count of states is for balancers of older versions, which do not say how many spares they have.
         expr: |
-          (
-            max by (job, group) (tandem_vip_spare_balancers) == 0
-            or count by (job, group) (
-                tandem_vip_state{state="active"} == 1
-              or tandem_vip_state{state="backup"} == 1 unless on (job, instance, group) tandem_vip_ready == 0
-            ) == 1 unless on (job, group) tandem_vip_spare_balancers
-          )
+          max by (job, group) (tandem_vip_spare_balancers) == 0
             and on (job) count by (job) (up{job=~".*tandem.*"}) > 1
         for: 1m
         labels: {severity: warning}
@@ -262,10 +255,7 @@ groups:
           action: "tandem status shows what the authority says. It is tried again by itself."
 
       - alert: TandemBackendDown
-        # The second half is for balancers of older versions, which do not say how many backends are missing.
-        expr: |
-          label_replace(tandem_pool_backends_missing > 0, "state", "down", "", "")
-            or tandem_pool_backends{state="down"} > 0 unless on (job, instance, pool) tandem_pool_backends_missing
+        expr: label_replace(tandem_pool_backends_missing > 0, "state", "down", "", "")
         for: 2m
         labels: {severity: warning}
         annotations:

@@ -7,10 +7,7 @@ import (
 )
 
 func TestAskingForHelpIsNoError(t *testing.T) {
-	for command, flag := range map[string]string{"../release.sh --help": "[--no-deb]", "../release.sh --no-deb -h": "[--no-deb]", "go run . --help": "[--no-packages]"} {
-		words := strings.Fields(command)
-		if out, err := exec.Command(words[0], words[1:]...).Output(); err != nil || !strings.Contains(string(out), flag) {
-			t.Errorf("%s: %q, %v", command, out, err)
-		}
+	if out, err := exec.Command("go", "run", ".", "--help").Output(); err != nil || !strings.Contains(string(out), "[--no-packages]") {
+		t.Errorf("%q, %v", out, err)
 	}
 }

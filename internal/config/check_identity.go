@@ -99,8 +99,7 @@ func (c *frontendChecker) signInRefusal(at position, f *route.Filter, signIn rou
 	}
 	what := "this applies to each user for whom the sign-in service sets %s, and not to clients that send it"
 	if signIn.DeniesForPresence(f) {
-		what = "this refuses each user for whom the sign-in service sets %s, and each client that sends it; " +
-			"version 1.3 may admit those users"
+		what = "this refuses each user for whom the sign-in service sets %s, and each client that sends it"
 	}
 	c.warn(at, fmt.Sprintf(what, strings.Join(tested, " and ")),
 		fmt.Sprintf(`if you mean those users, write header = ["%s: VALUE"], or header_regex = ["%[1]s: ^.|^$"] for any value; %s`,

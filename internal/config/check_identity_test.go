@@ -49,7 +49,7 @@ func TestAHeaderThatDoesNotSayWhoTheClientIsGetsAWarning(t *testing.T) {
 		signIn + `RULE; header = ["X-User"]; status = 403`:                    "",
 		signIn + deny + `header = ["X-User"]`:                                 "",
 		signIn + deny + `header = ["X-User"]; path = ["/join"]`:               "refuses each user for whom the sign-in service sets X-User",
-		signIn + `path = ["/a"]; ` + deny + `header = ["X-User"]`:             "version 1.3 may admit",
+		signIn + `path = ["/a"]; ` + deny + `header = ["X-User"]`:             "and each client that sends it",
 		signIn + deny + `header_regex = ["X-Banned: ^.|^$"]`:                  "",
 		signIn + `RULE; header = ["X-User"]; path = ["/a"]; status = 403`:     "turns away every request",
 		signIn + deny + `header = ["X-Banned"]`:                               "each user for whom the sign-in service sets X-Banned",

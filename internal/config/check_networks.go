@@ -116,6 +116,3 @@ func sumOfNetworks(all []netip.Prefix) []byte {
 	}
 	return h.Sum(nil)
 }
-
-// HasNetworkFiles reports whether the configuration takes networks from files.
-func (c *Config) HasNetworkFiles() bool { return len(c.lists) > 0 }

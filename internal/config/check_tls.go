@@ -320,7 +320,7 @@ func (f *files) authorities(t text, ofClients bool) []byte {
 			continue
 		}
 		cert, err := x509.ParseCertificate(b.Bytes)
-		if err == nil && ofClients && cert.SerialNumber.Sign() < 0 { // a peer of an older version would refuse its clients
+		if err == nil && ofClients && cert.SerialNumber.Sign() < 0 { // RFC 5280, 4.1.2.2, forbids such a serial number
 			err = errors.New("negative serial number")
 		}
 		if err != nil {

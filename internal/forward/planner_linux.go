@@ -404,7 +404,7 @@ func (p *Planner) endWatch() {
 	if saidEmpty && peer.Silent { // had it taken over unheard, its keeper would be heard as soon as its host answers
 		limit = min(limit, peer.Heard.Sub(w.Since)+noticeTime)
 	}
-	// A keeper of an older version drains without telling the election. So does a backup that shares, when it is stopped.
+	// A backup that shares connections drains without telling the election when it is stopped.
 	if back || p.reports(w.Node) && p.spread.peers[w.Node].at.After(w.Since) {
 		limit = p.in.DrainTime
 	}

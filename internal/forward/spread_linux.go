@@ -253,7 +253,7 @@ func (p *Planner) carriers() (own slots.Carrier, others []slots.Carrier, alone s
 	own = slots.Carrier{Name: p.in.Node, Weight: p.in.Weight, Fitness: p.in.Election.Fitness, Not: p.cannotCarry()}
 	for _, peer := range p.presentPeers() {
 		if !p.reports(peer.Node) {
-			return own, nil, peer.Node + " does not spread connections: it is an older version, or spread is off in its configuration"
+			return own, nil, peer.Node + " does not spread connections: spread is off in its configuration"
 		}
 		r := p.spread.peers[peer.Node]
 		c := slots.Carrier{Name: peer.Node, Weight: r.Weight, Fitness: peer.Fitness}
@@ -409,7 +409,6 @@ func (p *Planner) Status() *status.Spread {
 		if out.On = main.SlotsGiven > 0; !out.On {
 			out.Why = cmp.Or(s.alone, p.cannotCarry(), p.in.Election.Active+" shares no connections")
 		}
-		own.Percent = percent(main.SlotsGiven) // an older version tells only that
 		if main.Shares != "" {
 			table = s.slotsOf(main.Shares)
 			own.Percent = percent(len(table.Of(own.Node)))

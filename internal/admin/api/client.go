@@ -35,11 +35,6 @@ type unreachable struct {
 func (u *unreachable) Error() string   { return u.text }
 func (u *unreachable) Unwrap() []error { return []error{ErrUnreachable, u.err} }
 
-// unknownRoute is the error of a process that does not know a call.
-type unknownRoute struct{ error }
-
-func (u unknownRoute) Unwrap() error { return u.error }
-
 // Client talks to one balancer.
 type Client struct {
 	socket string
@@ -159,16 +154,10 @@ func (c *Client) callWith(ctx context.Context, method, path string, send io.Read
 		if json.Unmarshal(body, e) != nil || e.Message == "" {
 			e.Message = fmt.Sprintf("%s answered %s to %s %s", c.socket, resp.Status, method, path)
 		}
-		if resp.StatusCode == http.StatusNotFound {
-			return unknownRoute{e}
-		}
 		return e
 	}
 	if err := json.Unmarshal(body, into); err != nil {
 		return fmt.Errorf("the answer of %s to %s %s is not what this version of tandem expects: %w", c.socket, method, path, err)
-	}
-	if report, ok := into.(interface{ Upgrade() }); ok { // the balancer may be older than this program
-		report.Upgrade()
 	}
 	return nil
 }

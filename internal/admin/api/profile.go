@@ -18,12 +18,9 @@ func (c *Client) Profile(ctx context.Context, process string, r profile.Request)
 	patient.http.Timeout += r.Timeout()
 	query := url.Values{"kind": {string(r.Kind)}, "process": {process}, "seconds": {strconv.Itoa(r.Seconds)}}
 	err = patient.get(ctx, "/v1/profile?"+query.Encode(), &data)
-	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
 		const remedy = "name its socket with --socket; an agent has one only if it was started with --socket or agent.socket"
 		return nil, &unreachable{"no balancer or agent listens on " + c.socket + "; " + remedy, err}
-	case errors.As(err, new(unknownRoute)):
-		return nil, &Error{Message: "the process on " + c.socket + " takes no profiles, which need version 1.2 or later", Remedy: "upgrade and restart it"}
 	}
 	return data, err
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"net/http"
 	"os"
 	"strings"
 	"testing"
@@ -35,14 +34,5 @@ func TestAProfileThatCannotBeTakenGetsAdviceThatFitsAgents(t *testing.T) {
 	c, heap := NewClient("socket"), profile.Request{Kind: profile.Heap}
 	if _, err := c.Profile(t.Context(), "", heap); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "agent.socket") {
 		t.Errorf("without a socket: %v", err)
-	}
-	l, err := net.Listen("unix", "socket")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	go http.Serve(l, http.NotFoundHandler())
-	if _, err := c.Profile(t.Context(), "", heap); err == nil || !strings.Contains(err.Error(), "version 1.2") {
-		t.Errorf("of an older version: %v", err)
 	}
 }

@@ -149,7 +149,7 @@ func (f *finder) forwarding(node string, g status.Group) {
 		if fw.Error != "" && fw.Error != g.ForwardError {
 			f.addOn(node, "forwarding-outdated", true, "tandem status --verbose, on "+node, "%s cannot update its forwarding to backends: %s.", node, fw.Error)
 		}
-		problems := fw.AllProblems()
+		problems := fw.Problems
 		for _, id := range slices.Sorted(maps.Keys(problems)) {
 			kind, do := "backend-unreachable", "put the backend on the VIP's segment, and let it send packets with the VIP as their source"
 			switch found := fw.Findings[id]; {

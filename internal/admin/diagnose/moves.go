@@ -69,7 +69,7 @@ func takesBack(c status.Cluster, from status.NodeView, m move) bool {
 		return false
 	}
 	band := func(g *status.Group) int { return (int(g.Fitness) + 63) / 64 }
-	preempt := former.Preempt || next.Preempt // an older version does not tell
+	preempt := former.Preempt || next.Preempt
 	return band(former) > band(next) || preempt && former.Priority > next.Priority
 }
 

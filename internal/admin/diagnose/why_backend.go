@@ -271,8 +271,8 @@ func forwardVerdict(c status.Cluster, who, id string) (headline, why string) {
 			for _, f := range g.Forwards {
 				switch share, listed := f.Backends[id]; {
 				case g.State != status.GroupActive:
-				case f.AllProblems()[id] != "":
-					return fmt.Sprintf("clients of %s do not get through to %s", f.Frontend, who), fmt.Sprintf("%s reports: %s.", v.Node, f.AllProblems()[id])
+				case f.Problems[id] != "":
+					return fmt.Sprintf("clients of %s do not get through to %s", f.Frontend, who), fmt.Sprintf("%s reports: %s.", v.Node, f.Problems[id])
 				case f.LeftOut[id] != "":
 					return fmt.Sprintf("%s gets no clients of %s", who, f.Frontend), fmt.Sprintf("%s leaves it out: %s.", v.Node, f.LeftOut[id])
 				case listed:

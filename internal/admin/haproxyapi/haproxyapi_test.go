@@ -35,7 +35,7 @@ func example() status.Status {
 		Frontends: []status.Frontend{{Name: "site", Connections: 5, Current: 2, Requests: 9, Status: map[string]uint64{"2xx": 8, "5xx": 1}}},
 		Pools: []status.Pool{{Name: "web", Policy: "roundrobin", Requests: 9, Backends: []status.Backend{
 			{ID: "static 10.0.0.1:80", Name: "one", Addr: netip.MustParseAddrPort("10.0.0.1:80"), State: "up", Since: at.Add(-time.Minute), Weight: 100, Checks: 3, Requests: 9},
-			{ID: "static 10.0.0.2:80", Addr: netip.MustParseAddrPort("10.0.0.2:80"), State: "down", Since: at, Weight: 50, Checks: 3, BadChecks: 2, Reason: `said "no", and closed`, DownTime: 7 * time.Second},
+			{ID: "static 10.0.0.2:80", Addr: netip.MustParseAddrPort("10.0.0.2:80"), State: "down", Since: at, Weight: 50, Checks: 3, BadChecks: 3, BadChecksWhenUp: 2, Reason: `said "no", and closed`, DownTime: 7 * time.Second},
 			{ID: "web3", Addr: netip.MustParseAddrPort("10.0.0.3:80"), State: "drain", Since: at, Weight: 100, Backup: true},
 		}}},
 	}
@@ -73,7 +73,7 @@ func TestToolsFindTheirColumns(t *testing.T) {
 		t.Errorf("%q", servers)
 	}
 	down := rows[2]
-	for column, want := range map[string]string{"last_chk": "said 'no'; and closed", "downtime": "7", "chkfail": "2", "weight": "50", "type": "2", "addr": "10.0.0.2:80", "qtime": ""} {
+	for column, want := range map[string]string{"last_chk": "said 'no'; and closed", "downtime": "7", "chkfail": "2", "weight": "50", "type": "2", "addr": "10.0.0.2:80", "throttle": ""} {
 		if down[column] != want {
 			t.Errorf("%s is %q, want %q", column, down[column], want)
 		}

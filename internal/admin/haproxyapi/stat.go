@@ -129,9 +129,6 @@ func poolRow(r Row, p *status.Pool, now time.Time) {
 	r["uweight"] = r["weight"]
 	r.set("act", all.active)
 	r.set("bck", all.backup)
-	if p.Mode == "" { // an older proxy
-		return
-	}
 	r.endings(p.Endings)
 	if p.Mode == "http" {
 		r.set("hrsp_5xx", p.Status["5xx"]+p.Endings.OwnErrors)
@@ -212,9 +209,7 @@ func serverRow(r Row, p *status.Pool, b status.Backend, now time.Time) {
 		r.set("lastchg", seconds(now.Sub(b.Since)))
 	}
 	r.set("downtime", seconds(b.DownTime))
-	if p.Mode != "" {
-		r.endings(b.Endings)
-	}
+	r.endings(b.Endings)
 	if b.Checks > 0 {
 		r.checks(p, b)
 	}
@@ -223,11 +218,8 @@ func serverRow(r Row, p *status.Pool, b status.Backend, now time.Time) {
 func timesChosen(b status.Backend) uint64 { return b.Requests - min(b.Requests, b.Endings.Repeated) }
 
 func (r Row) checks(p *status.Pool, b status.Backend) {
-	r.set("chkfail", b.BadChecks)
-	if p.Mode != "" {
-		r.set("chkfail", b.BadChecksWhenUp)
-		r.set("chkdown", b.Falls)
-	}
+	r.set("chkfail", b.BadChecksWhenUp)
+	r.set("chkdown", b.Falls)
 	if b.State == status.BackendMaint {
 		return
 	}

@@ -304,8 +304,8 @@ func TestCountersOfRareEventsBeginAtZero(t *testing.T) {
 	}
 }
 
-func TestHAProxysMetricsHaveEachServerOnceAndNothingThatIsNotMeasured(t *testing.T) {
-	s := full() // as from an older proxy
+func TestHAProxysMetricsHaveEachServerOnce(t *testing.T) {
+	s := full()
 	for i := range MaxBackends + 5 {
 		s.Pools[0].Backends = append(s.Pools[0].Backends, status.Backend{ID: fmt.Sprint("b", i), Name: "same", State: "up"})
 	}
@@ -319,7 +319,7 @@ func TestHAProxysMetricsHaveEachServerOnceAndNothingThatIsNotMeasured(t *testing
 		"tandem_build_info":                             1,
 		"haproxy_server_status":                         len(haproxyServerStates) * len(s.Pools[0].Backends),
 		"haproxy_server_weight":                         MaxBackends,
-		"haproxy_backend_response_time_average_seconds": 0,
+		"haproxy_backend_response_time_average_seconds": 1,
 	} {
 		if got := strings.Count(w.Body.String(), "\n"+name+"{"); got != want {
 			t.Errorf("%d series of %s, want %d", got, name, want)

@@ -2,7 +2,6 @@ package status
 
 import (
 	"cmp"
-	"maps"
 	"net/netip"
 	"time"
 )
@@ -56,7 +55,7 @@ type Group struct {
 	AwaitsRole    bool   `json:"awaits_role,omitempty"`    // that is only because of a track with one_host
 	ForwardError  string `json:"forward_error,omitempty"`  // why the kernel does not forward as planned; it is tried again
 
-	Reach *Reachability `json:"reach,omitempty"` // missing before version 1.2
+	Reach *Reachability `json:"reach,omitempty"`
 
 	Votes *Votes `json:"votes,omitempty"` // with policy "safety"
 	VRRP  []VRRP `json:"vrrp,omitempty"`  // while the group has a keepalived as its partner
@@ -87,7 +86,6 @@ type Group struct {
 }
 
 // Unfit returns why this node would not serve the group's clients now, as a clause; "" if nothing speaks against it.
-// Older versions report only their fitness.
 func (g Group) Unfit() string {
 	if g.CannotServe == "" && g.Blocked == "" && g.Fitness == 0 {
 		return "its fitness is 0"
@@ -156,16 +154,6 @@ type Forward struct {
 	NAT      *NAT               `json:"nat,omitempty"` // with mode = "nat"
 }
 
-// AllProblems returns Problems, completed from NoVIP, which is all that older versions report.
-func (f Forward) AllProblems() map[string]string {
-	all := map[string]string{}
-	for id, vip := range f.NoVIP {
-		all[id] = "it does not have " + vip + ", and drops what is forwarded to it"
-	}
-	maps.Copy(all, f.Problems)
-	return all
-}
-
 // SelfTest is the last test whether the VIPs can move to a peer without loss: packets that the peer forwards must
 // arrive here.
 type SelfTest struct {
@@ -212,7 +200,6 @@ type Peer struct {
 	CannotServe   string `json:"cannot_serve,omitempty"`   // as in the peer's own Group
 	LacksBackends bool   `json:"lacks_backends,omitempty"` // likewise
 	AwaitsRole    bool   `json:"awaits_role,omitempty"`    // likewise
-	SignsCommands bool   `json:"signs_commands,omitempty"` // its keeper has shown over the signed channel that its version does
 
 	MissingRoute   string `json:"missing_route,omitempty"`   // a clause: it lacks a default route that this balancer has
 	FailedHandover string `json:"failed_handover,omitempty"` // a clause: why the last handover to it has failed

@@ -74,11 +74,11 @@ const (
 	FromClient  Origin = "client"  // that of a client whom the active balancer has served
 )
 
-// Of returns the result of one balancer. r may be nil, as older versions report it.
+// Of returns the result of one balancer. r may be nil.
 func (r *Reachability) Of(node string) Reach {
 	switch {
 	case r == nil:
-		return Reach{Node: node, WhyUntested: "an older version takes no part"}
+		return Reach{Node: node, WhyUntested: NoProbesYet}
 	case r.Why != "":
 		return Reach{Node: node, WhyUntested: r.Why}
 	}

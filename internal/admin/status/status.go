@@ -100,7 +100,7 @@ type Expiry struct {
 	Vital    bool      `json:"vital,omitempty"` // handshakes are sure to fail afterwards
 }
 
-// OrderStage is where an order of a certificate has failed. Releases before 1.2 do not tell.
+// OrderStage is where an order of a certificate has failed.
 type OrderStage string
 
 // The stages.
@@ -125,9 +125,9 @@ type Config struct {
 	Hash string `json:"hash"` // 16 hexadecimal digits, equal on balancers whose files have the same settings
 	// Others are the balancers with another configuration, by name. Their reports may be a gossip interval old.
 	Others []string `json:"others,omitempty"`
-	// NotCompared are balancers that cannot tell what is in effect on them, such as those of an older version.
+	// NotCompared are balancers that cannot tell what is in effect on them, such as those of another version.
 	NotCompared []string `json:"not_compared,omitempty"`
-	// Digest is like Hash, but also covers the contents of named files, such as certificates. Older versions have none.
+	// Digest is like Hash, but also covers the contents of named files, such as certificates.
 	Digest      string        `json:"digest,omitempty"`
 	Differences []Differences `json:"differences,omitempty"` // for those of Others that have said where they differ
 	Gaps        []Gap         `json:"gaps,omitempty"`        // what each other balancer lacks to serve this one's clients

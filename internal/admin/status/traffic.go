@@ -31,7 +31,7 @@ type Frontend struct {
 	Recent   *Recent  `json:"recent,omitempty"`  // nil: it has had no clients of late
 	Backlog  int      `json:"backlog,omitempty"` // connections that wait in the kernel to be accepted
 
-	Mode    string `json:"mode,omitempty"`    // http, tcp or udp; empty: the proxy is of release 1.3 or earlier
+	Mode    string `json:"mode,omitempty"`    // http, tcp or udp
 	MaxConn int    `json:"maxconn,omitempty"` // the limit for Current: its own, or else that of the proxy
 	Denied  uint64 `json:"denied,omitempty"`  // requests that a rule has answered with 403 or 429
 }
@@ -115,7 +115,6 @@ type Pool struct {
 	Recent   *Recent  `json:"recent,omitempty"`    // nil: it has had no clients of late
 	AppsDown int      `json:"apps_down,omitempty"` // not in Backends: see Outside.Down
 
-	// A proxy of release 1.3 or earlier reports none of these, nor its backends' Endings, Falls and BadChecksWhenUp.
 	Mode    string  `json:"mode,omitempty"` // that of its frontends: http, or tcp for all others
 	Rise    int     `json:"rise,omitempty"` // of its check
 	Fall    int     `json:"fall,omitempty"`

@@ -114,7 +114,7 @@ func (c *Client) find() (refusals, doubts error) {
 		switch err := errs[i]; {
 		case err == nil:
 			c.addrs[answers[i].Node] = at
-		case errors.Is(err, errOff), errors.Is(err, errOlder):
+		case errors.Is(err, errOff), errors.Is(err, errStranger):
 			refusals = errors.Join(refusals, fmt.Errorf("%s does not take part: %w", cmp.Or(name, at.Addr().String()), err))
 			delete(running, name)
 		case known && name == "": // an agent that is a seed

@@ -69,7 +69,7 @@ func followGossip(own status.GossipKeys, ownFile, peerFile []byte, peerUses []st
 	switch offered := fingerprintsIn(peerFile); {
 	case slices.Equal(offered, fingerprintsIn(ownFile)):
 		return peerFile, false, nil
-	case peerUses == nil: // it is starting, or of an older release
+	case peerUses == nil: // the peer is starting
 		return peerFile, false, own.CheckFile(offered)
 	case status.GossipKeys{InUse: peerUses}.Fits(offered):
 		return peerFile, !slices.Equal(own.InUse, peerUses), nil

@@ -54,8 +54,8 @@ func (k keys) tls() (*tls.Config, error) { return keytls.Config(k.Own, k.Known) 
 
 // Why a balancer that answers does not take part.
 var (
-	errOff   = errors.New("its configuration does not allow it; set apply = true in [cluster] there, and run 'tandem reload'")
-	errOlder = errors.New("it runs an older version of Tandem, which has no 'tandem apply'; upgrade it, or copy the files and run 'tandem reload'")
+	errOff      = errors.New("its configuration does not allow it; set apply = true in [cluster] there, and run 'tandem reload'")
+	errStranger = errors.New("another program answers at its port")
 )
 
 func writeMessage(w io.Writer, m any) error {
@@ -122,7 +122,7 @@ func callPeer(ctx context.Context, at netip.AddrPort, trust *tls.Config, q rollo
 	case string(answer[:]) == ipc.ApplyOff:
 		return a, errOff
 	case string(answer[:]) != ipc.ApplyOn:
-		return a, errOlder
+		return a, errStranger
 	}
 	conn := tls.Client(raw, trust)
 	if err := conn.Handshake(); err != nil {

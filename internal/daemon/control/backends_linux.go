@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
-	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 )
 
@@ -67,12 +66,5 @@ func describeCommand(o api.BackendCommand) string {
 func (p *Process) newSyncer() *overrides.Syncer {
 	return overrides.NewSyncer(p.overrides, overrides.SyncConfig{
 		Cluster: p.cluster, Balancers: p.otherBalancers, Changed: func() { wake(p.listsStale) },
-		SigningKey: p.signingKey, TrustedKeys: p.trustedKeys,
-		Groups: func() []status.Group {
-			if k := p.observed.snapshot().keeper; k != nil {
-				return k.Groups
-			}
-			return nil
-		},
 	})
 }

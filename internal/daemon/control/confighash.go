@@ -20,22 +20,16 @@ func presentBalancers(members []membership.Member) []membership.Member {
 	})
 }
 
-// announcedHash returns what this balancer announces of its configuration: nothing, while another one would
-// misread it.
-func announcedHash(hash string, members []membership.Member) string {
-	if slices.ContainsFunc(presentBalancers(members), misreadsHashes) {
-		return ""
-	}
-	return hashMark + hash
-}
+// hashMark begins the hash that a balancer announces. It is part of the protocol.
+const hashMark = "2:"
 
 // compareConfigs compares this balancer's configuration with what the others announce.
 func compareConfigs(own *ipc.ControlStart, members []membership.Member) status.Config {
 	c := status.Config{Hash: own.ConfigHash, Digest: own.Inventory.Digest}
 	for _, m := range presentBalancers(members) {
-		switch hash, marked := strings.CutPrefix(m.Meta.Config, hashMark); {
+		switch hash := strings.TrimPrefix(m.Meta.Config, hashMark); {
 		case hash == "" || hash == own.ConfigHash:
-		case marked && m.Meta.Version == own.Version:
+		case m.Meta.Version == own.Version:
 			c.Others = append(c.Others, m.Name)
 		default:
 			c.NotCompared = append(c.NotCompared, m.Name)

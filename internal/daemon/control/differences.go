@@ -36,7 +36,7 @@ type inventoryResponse struct {
 	Parts  map[int][]settings.Entry `json:"parts"`
 	More   bool                     `json:"more,omitempty"` // further parts differ, but did not fit
 
-	Switches bool `json:"switches,omitempty"` // its version lists them: see settings.Entry
+	Switches bool `json:"switches,omitempty"` // always true; without it, version 1.6 ignores differences in switches
 }
 
 // inventory is a settings.Inventory in parts.
@@ -122,7 +122,7 @@ func (v *inventory) differences(self, peer string, r inventoryResponse) (status.
 		p := pairs[k]
 		text := describeDifference(self, peer, p.own, p.other, v.key == r.Key)
 		switch {
-		case text == "", cannotList(r, cmp.Or(p.own, p.other)):
+		case text == "":
 			continue
 		case len(d.What) == maxDifferences:
 			d.More = true

@@ -129,7 +129,7 @@ func TestEachRequestAdmitsOnlyItsCallers(t *testing.T) {
 	}
 }
 
-func TestAnUnknownRequestIsRefusedInTheWordsThatANewerSenderLooksFor(t *testing.T) {
+func TestAnUnknownRequestIsRefused(t *testing.T) {
 	ready := make(chan struct{})
 	d, from := quietProcess().newDispatcher(ready), membership.Member{Meta: membership.Meta{Role: membership.RoleBalancer}}
 	if _, err := d.dispatch(from, []byte(statusRequest)); err == nil {
@@ -137,7 +137,7 @@ func TestAnUnknownRequestIsRefusedInTheWordsThatANewerSenderLooksFor(t *testing.
 	}
 	close(ready)
 	for _, request := range []string{"something new", statusRequest + "0"} {
-		if _, err := d.dispatch(from, []byte(request)); !knowsNoSteppedDown(err) {
+		if _, err := d.dispatch(from, []byte(request)); err == nil {
 			t.Errorf("%q: %v", request, err)
 		}
 	}

@@ -59,10 +59,6 @@ func (p *Process) awaitStepDown(ctx context.Context, node, group string) {
 		if err == nil && string(answer) == steppedDownYes {
 			return
 		}
-		if knowsNoSteppedDown(err) {
-			p.log.Info("the hooks for active do not wait for a balancer of an older version", "node", node, "group", group)
-			return
-		}
 	}
 	p.log.Warn("the hooks for active begin, although a balancer has not confirmed that its own hooks have begun", "node", node, "group", group)
 }

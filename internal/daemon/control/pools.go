@@ -134,7 +134,7 @@ func candidates(static []settings.Members, members []membership.Member) (all []c
 	return all, refused
 }
 
-// weightIn returns the weight of an app in its pool. Agents before 1.5 never say that a weight was stated.
+// weightIn returns the weight of an app in its pool. A weight other than the default counts as stated.
 func weightIn(pool *settings.Members, app membership.App) int {
 	if app.WeightStated || app.Weight != membership.DefaultWeight {
 		return app.Weight

@@ -53,12 +53,14 @@ func (p *Process) watchCluster(ctx context.Context) error {
 			}
 			p.timeline.RecordMember(ev)
 			p.raiseMember(ev)
-			if ev.Member.Meta.Role == membership.RoleBalancer && p.cluster.Self().Meta.Config != announcedHash(p.config.Load().ConfigHash, p.cluster.Members()) {
-				wake(p.announceDue)
-			}
 			if ev.Kind == membership.EventJoin && ev.Member.Meta.Role == membership.RoleBalancer {
 				p.syncer.SyncSoon()
 			}
+		case _, ok := <-p.cluster.Messages(): // Tandem sends none, and unread ones would take memory
+			if !ok {
+				return nil
+			}
+			continue
 		case ev, ok := <-p.cluster.UserEvents():
 			if ok {
 				p.log.Info("user event", "name", ev.Name, "from", ev.From, "bytes", len(ev.Payload))
@@ -81,7 +83,7 @@ func (p *Process) announceSelf(ctx context.Context) error {
 	meta := p.cluster.Self().Meta
 	meta.AdvertAddr = netip.AddrPortFrom(p.cluster.Self().Addr, p.initial.AdvertPort)
 	meta.VIPs = gossipVIPs(p.config.Load(), p.cluster.Self())
-	meta.Config = announcedHash(p.config.Load().ConfigHash, p.cluster.Members())
+	meta.Config = hashMark + p.config.Load().ConfigHash
 	if err := p.cluster.SetMeta(ctx, meta); err != nil {
 		return fmt.Errorf("announce this balancer: %w", err)
 	}

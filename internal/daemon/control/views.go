@@ -357,7 +357,6 @@ func unpack(node string, b []byte) (report, error) {
 		return report{}, fmt.Errorf("report: %s says that it is %q", node, r.Status.Node)
 	}
 	r.Status.Members = nil
-	r.Status.Upgrade()
 	r.Newest = r.Newest[max(0, len(r.Newest)-maxNewest):]
 	return r, nil
 }

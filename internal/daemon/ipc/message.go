@@ -432,7 +432,7 @@ type Orphan struct {
 	Clients Clients    `json:"clients"`
 	Retired bool       `json:"retired,omitempty"` // it only drains, and has neither Start nor descriptors
 
-	Profiles bool `json:"profiles,omitempty"` // it knows [Profile], as since version 1.2
+	Profiles bool `json:"profiles,omitempty"` // always true; without it, a keeper of version 1.6 asks for no [Profile]
 }
 
 // ReplaceProxy is an operator's command to replace the serving proxy process by a new one. The old one drains. The keeper
@@ -500,7 +500,7 @@ type ProxyState struct {
 	LogLost   uint64            `json:"log_lost,omitempty"`  // lines of the access log that were lost
 	Spans     uint64            `json:"spans,omitempty"`     // of requests, received by a collector
 	SpansLost uint64            `json:"spans_lost,omitempty"`
-	Memory    *status.Memory    `json:"memory,omitempty"`  // nil: an older proxy
+	Memory    *status.Memory    `json:"memory,omitempty"`
 	MaxConn   int               `json:"maxconn,omitempty"` // of all frontends together
 
 	SharesCounts bool `json:"shares_counts,omitempty"` // it knows [Counts]
@@ -637,11 +637,7 @@ func decode(empty Message, body []byte) (Message, error) {
 	if _, ok := empty.(*PackedState); ok {
 		return unpackState(body)
 	}
-	err := json.Unmarshal(body, empty)
-	if s, ok := empty.(*ProxyState); ok { // an adopted proxy may be older
-		status.UpgradePools(s.Pools)
-	}
-	return empty, err
+	return empty, json.Unmarshal(body, empty)
 }
 
 // WithIssued adds certificates of authorities to a [ProxyStart] that was encoded without them.

@@ -11,7 +11,6 @@ type ProfileOf struct {
 }
 
 // Profile tells a process to write its profile to the socket that comes with the message. The Conn does that by itself.
-// An adopted proxy may get it only if [Orphan].Profiles is set, since an unknown message ends the connection.
 type Profile struct {
 	Request profile.Request `json:"request"`
 }

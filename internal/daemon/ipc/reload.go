@@ -46,11 +46,6 @@ type Prepare struct {
 type Prepared struct {
 	ID    uint64 `json:"id"`
 	Error string `json:"error,omitempty"` // why the child refuses; nothing has changed then
-
-	Features []Feature `json:"features,omitempty"` // of a proxy; see [Prepared.Supports]
-
-	KnowsFilters bool `json:"knows_filters,omitempty"` // for release 1.0: see compat.go
-	KnowsFormats bool `json:"knows_formats,omitempty"`
 }
 
 // Warm says that a proxy has checked each backend of the reload once, or has waited long enough for that.

@@ -164,7 +164,7 @@ func (g *group) state(now time.Time) status.Group {
 	for _, p := range st.Peers {
 		out.Peers = append(out.Peers, status.Peer{
 			Node: p.Node, Addr: p.Addr, State: status.GroupState(p.State.String()), Priority: p.Priority,
-			Epoch: p.Epoch, Fitness: p.Fitness, HeardAgo: now.Sub(p.Heard), CannotServe: g.peerReason(p), SignsCommands: g.signsCommands(p),
+			Epoch: p.Epoch, Fitness: p.Fitness, HeardAgo: now.Sub(p.Heard), CannotServe: g.peerReason(p),
 			AwaitsRole:    g.readiness.peers[peers.ID{Node: p.Node, Boot: p.Boot}].AwaitsRole,
 			LacksBackends: g.peerLags(p), MissingRoute: g.missingRoute(peers.ID{Node: p.Node, Boot: p.Boot}), FailedHandover: g.arrivals.failureAt(p.Node),
 			Split: g.misses(p.Node) && g.isMissedBy(p.Node),

@@ -242,11 +242,11 @@ func tlsCounts(c lbcore.TLSCounters) *status.TLS {
 
 func http2Config(c settings.HTTP2) lbcore.HTTP2Config {
 	out := lbcore.HTTP2Config{TLS: c.Enabled, H2C: c.H2C, MaxStreams: c.MaxStreams}
-	// A window that is left out grows. An older keeper does not say which ones the file sets.
-	if c.StreamWindowSet || c.StreamWindow != lbcore.DefaultH2Stream {
+	// A window that is left out grows.
+	if c.StreamWindowSet {
 		out.StreamWindow = c.StreamWindow
 	}
-	if c.WindowSet || c.Window != lbcore.DefaultH2Window || out.StreamWindow != 0 {
+	if c.WindowSet || out.StreamWindow != 0 {
 		out.Window = c.Window
 	}
 	return out

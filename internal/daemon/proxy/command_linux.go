@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -102,7 +101,7 @@ func commandError(r *ipc.CheckEnded) error {
 	if r.Error == "" {
 		return nil
 	}
-	switch cmp.Or(r.ExitCode, exitCodeInText(r.Error)) {
+	switch r.ExitCode {
 	case exitUnwell:
 		return check.NewUnwell("command: " + r.Error)
 	case exitFull:

@@ -29,7 +29,7 @@ type pendingReload struct {
 // Nothing else changes.
 func (p *Process) prepare(m *ipc.Prepare, files []*os.File) {
 	err := p.tryPrepare(m, files)
-	reply := ipc.ProxyPrepared(m.ID)
+	reply := &ipc.Prepared{ID: m.ID}
 	if err != nil {
 		closeAll(files)
 		reply.Error = err.Error()

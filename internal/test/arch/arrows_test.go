@@ -60,12 +60,12 @@ var parts = []part{
 	{"internal/daemon/keeper/peers", imports("sys/hostnet sys/cursor election sys/rawudp daemon/keeper/arrival daemon/ipc forward forward/handover forward/dsr sys/alarm admin/status"), "carries messages between keepers, and does not act on them"},
 	{"internal/daemon/keeper/reach", imports("sys/hostnet sys/nft forward/segment vip config/settings admin/status"), "tries the hosts with probes, and knows of the election only who is active"},
 	{"internal/daemon/keeper/readiness", nil, "pure: the verdict depends only on the facts"},
-	{"internal/daemon/keeper/reload", imports("sys/mount sys/program daemon/keeper/children daemon/keeper/readiness daemon/keeper/supervise daemon/ipc vip lbcore/route config config/settings admin/status"), "reads the file and changes the processes; the keeper changes itself"},
+	{"internal/daemon/keeper/reload", imports("sys/mount sys/program daemon/keeper/children daemon/keeper/readiness daemon/keeper/supervise daemon/ipc vip config config/settings admin/status"), "reads the file and changes the processes; the keeper changes itself"},
 	{"internal/daemon/keeper/supervise", imports("daemon/keeper/children daemon/keeper/listen daemon/keeper/readiness daemon/ipc config config/settings admin/status sys/profile"), "owns the proxies, control and the runners, and knows nothing of the election"},
 	{"internal/daemon/control", imports(`membership config/settings daemon/ipc admin/status admin/api admin/diagnose admin/web admin/metrics admin/timeline admin/haproxyapi
 		daemon/control/overrides daemon/control/programs daemon/control/limits daemon/control/recorder daemon/control/labels daemon/control/history
 		hook hook/template agent/protocol discovery discovery/dns discovery/consul discovery/traefik sys/profile`), "the operator's side: it can ask the keeper, but has none of its rights"},
-	{"internal/daemon/control/overrides", imports("membership daemon/ipc admin/api admin/status agent/protocol"), "keeps and exchanges what operators have set, and does not know how lists are made"},
+	{"internal/daemon/control/overrides", imports("membership daemon/ipc admin/api admin/status"), "keeps and exchanges what operators have set, and does not know how lists are made"},
 	{"internal/daemon/control/programs", imports("config/settings daemon/ipc admin/api admin/status hook hook/template"), "decides when programs run, and does not know where events come from"},
 	{"internal/daemon/control/limits", imports("membership daemon/ipc admin/status"), "adds up counts; its caller carries the requests"},
 	{"internal/daemon/control/recorder", imports("membership daemon/ipc admin/status admin/timeline"), "writes what it is given, and asks nobody"},

@@ -22,15 +22,15 @@ var harmlessSearches = map[string]string{
 	" [flags]":        "a message of cobra",
 }
 
-// Code that explains or decides must read values, so that a message can be reworded. Only the files that translate what
-// earlier builds say may look for words.
+// Code that explains or decides must read values, so that a message can be reworded. Only the files that read stored data
+// of earlier releases, and the phrases of the election's protocol, may look for words.
 func TestNoFactIsReadFromAMessage(t *testing.T) {
 	readers := []string{"cmd", "election", "internal/admin", "internal/daemon", "internal/forward", "internal/tools/display", "internal/tools/rehearse"}
 	prose := regexp.MustCompile(`[a-zA-Z:;] | [a-z(\[]`)
 	files := slices.DeleteFunc(slices.Clone(tree(t)), func(f *file) bool { return f.test || !owns(readers, f) })
 	named := namedValues(files)
 	for _, f := range files {
-		if strings.HasPrefix(path.Base(f.path), "compat") {
+		if path.Base(f.path) == "stored.go" || f.path == "election/protocol.go" {
 			continue
 		}
 		for n := range ast.Preorder(f.syntax) {

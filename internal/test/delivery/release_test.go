@@ -176,12 +176,11 @@ func TestTheSumsAreThoseOfTheFiles(t *testing.T) {
 	}
 }
 
-// The manual of version 1.0 builds with this script, whose folder is relative to the caller's.
-func TestTheReleaseScriptBuildsTheBinaryAlone(t *testing.T) {
+func TestAReleaseCanBeTheBinaryAlone(t *testing.T) {
 	asked(t)
 	t.Parallel()
 	r, dir := theRelease(t), t.TempDir()
-	out := run(t, dir, nil, filepath.Join(theSource(t), "deploy/release.sh"), "--no-deb", "my dist", runtime.GOARCH)
+	out := run(t, theSource(t), nil, "go", "run", "./deploy/release", "--no-packages", filepath.Join(dir, "my dist"), runtime.GOARCH)
 	binary := filepath.Join(dir, "my dist", filepath.Base(r.binary))
 	if made, _ := filepath.Glob(filepath.Join(dir, "my dist/tandem*")); !slices.Equal(made, []string{binary}) || !strings.Contains(out, binary+"\n") {
 		t.Errorf("it has made %v, and printed\n%s", made, out)

@@ -40,7 +40,7 @@ func printForwards(w io.Writer, all []status.Forward) {
 			fmt.Fprintf(w, "    connections: %d open, %d in all, %d denied, %d without a backend; bytes: %d in, %d out; %.0f%% of the source ports in use\n",
 				n.Open, n.Connections, n.Denied, n.NoBackend, n.BytesIn, n.BytesOut, 100*n.PortsUsed)
 		}
-		problems := f.AllProblems()
+		problems := f.Problems
 		for _, id := range slices.Sorted(maps.Keys(problems)) {
 			fmt.Fprintf(w, "  %s: %s; see 'tandem doctor'\n", color.To(w).Red(id), problems[id])
 		}

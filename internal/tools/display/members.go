@@ -35,11 +35,6 @@ func Members(ctx context.Context, w io.Writer, client *api.Client, node string, 
 	if err != nil {
 		return err
 	}
-	for i := range m { // a balancer before 1.2 lists no versions, but has those of the balancers in their reports
-		if v, _ := c.Find(m[i].Name); m[i].Version == "" && v.Status != nil {
-			m[i].Version = v.Status.Version
-		}
-	}
 	if err := printMembers(w, m, time.Now()); err != nil {
 		return err
 	}

@@ -244,7 +244,7 @@ func withSeed(text []byte, addr string) ([]byte, bool) {
 	return slices.Concat(text[:at[2]], list, []byte(addr), text[at[3]:]), true
 }
 
-// What an invitation passes on besides the three files, which are all that older versions know.
+// What an invitation passes on besides the three files.
 const (
 	dirEntry     = "dir"     // the directory of the files
 	bundleEntry  = "bundle"  // a config.Bundle

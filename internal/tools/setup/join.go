@@ -81,9 +81,6 @@ func (s *Setup) install(files enroll.Files) error {
 	}
 	from, to := string(files[dirEntry])+"/", s.Dir+"/"
 	text := bytes.ReplaceAll(files[configName], []byte(`"`+from), []byte(`"`+to))
-	if files[bundleEntry] == nil { // an older version sends no other files
-		return s.put(configName, text)
-	}
 	var sent config.Bundle
 	if err := json.Unmarshal(files[bundleEntry], &sent); err != nil {
 		return err

@@ -17,7 +17,7 @@ import (
 
 // An app whose agent vanishes without leaving has failed. That is trouble until it returns, is replaced or is dismissed,
 // but gossip forgets the dead after a day and in every restart. So each such app gets a mark among the overrides, which
-// all balancers share and store. Releases before 1.0 take a mark for a setting that was undone.
+// all balancers share and store.
 
 const (
 	// failedPrefix comes before the ID of an app in its mark, which thus never replaces what an operator has set.
@@ -32,7 +32,7 @@ const (
 // failure is the content of a mark.
 type failure struct {
 	Addr     netip.AddrPort `json:"addr,omitzero"`
-	PoolSize int            `json:"pool_size,omitempty"` // how many backends the pool had, with this app and other failed ones; 0: unknown, as before version 1.2
+	PoolSize int            `json:"pool_size,omitempty"` // how many backends the pool had, with this app and other failed ones; 0 in marks that a release before 1.2 has stored
 }
 
 // MarkFailures brings the marks up to date after the members have changed from was to is, and reports whether a mark has

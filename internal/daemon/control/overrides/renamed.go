@@ -65,7 +65,7 @@ func (hs table) followRenames(lists *ipc.Pools, now time.Time) (changed bool) {
 }
 
 func (h Override) renamed(to overrideKey, at *place) Override {
-	h.Pool, h.Backend, h.Place, h.Proof = to.pool, to.backend, at, nil
+	h.Pool, h.Backend, h.Place = to.pool, to.backend, at
 	return h
 }
 

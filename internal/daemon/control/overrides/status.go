@@ -16,8 +16,8 @@ func (s *Store) AddTo(st *status.Status, members []membership.Member, known *ipc
 	st.Failed = all.failedApps(members, known)
 }
 
-// addOverrides adds the overrides of backends. An adopted proxy of release 1.3 or earlier does not report backends in
-// maintenance, so these are added.
+// addOverrides adds the overrides of backends. It also adds a backend that a command has just changed and that the proxy
+// has not reported since, because the next command looks its name up in the status.
 func addOverrides(s *status.Status, hs table, known *ipc.Pools) {
 	if known == nil {
 		return

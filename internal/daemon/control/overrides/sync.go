@@ -3,7 +3,6 @@ package overrides
 import (
 	"cmp"
 	"context"
-	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,9 +13,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/sys/backoff"
 	"github.com/tandem-lb/tandem/membership"
+	"golang.org/x/sync/errgroup"
 )
 
 // Balancers send each other overrides as signed requests. A command sends the one override that it has changed. From time
@@ -48,11 +47,6 @@ type SyncConfig struct {
 	Cluster   *membership.Cluster
 	Balancers func() []membership.Member // the other ones, including dead ones
 	Changed   func()                     // is called when another balancer has changed the store
-
-	// Only the exchange with releases before 1.0 needs these.
-	SigningKey  func() ed25519.PrivateKey
-	TrustedKeys func() []ed25519.PublicKey
-	Groups      func() []status.Group // as the keeper has last reported them
 }
 
 // Syncer keeps a Store the same as those of the other balancers. It is safe for concurrent use.
@@ -60,21 +54,12 @@ type Syncer struct {
 	cfg   SyncConfig
 	store *Store
 	log   *slog.Logger
-	began time.Time
 	due   chan struct{} // another balancer needs the overrides
 }
 
 // NewSyncer returns a Syncer, which must be run.
 func NewSyncer(store *Store, cfg SyncConfig) *Syncer {
-	return &Syncer{cfg: cfg, store: store, log: store.log, began: time.Now(), due: make(chan struct{}, 1)}
-}
-
-// Run exchanges overrides until ctx has ended and the cluster has stopped.
-func (s *Syncer) Run(ctx context.Context) error {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	wg.Go(func() { s.receiveUnsigned(ctx) })
-	return s.compareAtIntervals(ctx)
+	return &Syncer{cfg: cfg, store: store, log: store.log, due: make(chan struct{}, 1)}
 }
 
 // SyncSoon makes Run bring the other balancers up to date now. It does not block.
@@ -112,11 +97,8 @@ func (s *Syncer) sendSync(ctx context.Context, m membership.Member, q SyncReques
 	if err == nil {
 		b, err = s.cfg.Cluster.AskAt(ctx, m.Name, netip.AddrPortFrom(m.Addr, m.Port), append([]byte(SyncPrefix), b...))
 	}
-	switch {
-	case err == nil:
+	if err == nil {
 		err = json.Unmarshal(b, &r)
-	case isLegacyResponse(err):
-		err = errLegacy
 	}
 	return r, err
 }
@@ -144,7 +126,7 @@ func (r syncResults) String() string {
 		switch {
 		case err == nil:
 			synced = append(synced, name)
-		case errors.Is(err, membership.ErrNotSigned), isLegacyRefusal(err):
+		case errors.Is(err, membership.ErrNotSigned):
 			why := cmp.Or(errors.Unwrap(err), err) // the outermost error of a question only says who was asked
 			refused = append(refused, fmt.Sprintf("; %s refuses it: %v", name, why))
 		default:
@@ -164,52 +146,43 @@ func (r syncResults) String() string {
 	return text
 }
 
-// eachBalancer calls send for the other balancers that are present, for up to maxConcurrent at once. One that turns out to run a
-// release before 1.0 gets its own kind of message.
+// eachBalancer calls send for the other balancers that are present, for up to maxConcurrent at once.
 func (s *Syncer) eachBalancer(ctx context.Context, send func(membership.Member) error) syncResults {
 	var (
-		wg      sync.WaitGroup
+		senders errgroup.Group
 		mu      sync.Mutex // protects results
 		results = syncResults{}
-		slots   = make(chan struct{}, maxConcurrent)
 	)
+	senders.SetLimit(maxConcurrent)
 	for _, m := range s.cfg.Balancers() {
 		if !m.State.Present() {
 			continue
 		}
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
+		senders.Go(func() error {
 			err := send(m)
-			if errors.Is(err, errLegacy) {
-				err = s.sendUnsigned(ctx, m)
-			}
 			if err != nil && ctx.Err() == nil {
 				s.log.Warn("a balancer has not got the manual settings of backends yet; trying again", "balancer", m.Name, "err", err)
 			}
 			mu.Lock()
 			defer mu.Unlock()
 			results[m.Name] = err
+			return nil
 		})
 	}
-	wg.Wait()
+	_ = senders.Wait() // the errors are in results
 	return results
 }
 
 // Push sends a change to every other balancer. It returns a sentence for the operator: what was done, and where.
 func (s *Syncer) Push(ctx context.Context, c Change) string {
-	list := c.changed
 	return c.did + s.eachBalancer(ctx, func(m membership.Member) error {
-		_, err := s.sendSync(ctx, m, SyncRequest{Overrides: list})
-		if errors.Is(err, errLegacy) && legacyIgnores(list) {
-			return errLegacyPool
-		}
+		_, err := s.sendSync(ctx, m, SyncRequest{Overrides: c.changed})
 		return err
 	}).String()
 }
 
-// compareAtIntervals brings the other balancers up to date at intervals, and when one joins, until ctx ends.
-func (s *Syncer) compareAtIntervals(ctx context.Context) error {
+// Run brings the other balancers up to date at intervals, and when one joins, until ctx ends.
+func (s *Syncer) Run(ctx context.Context) error {
 	greeted := false // a balancer has learned that this one has started
 	timer := time.NewTimer(syncInterval)
 	defer timer.Stop()
@@ -237,7 +210,7 @@ func (s *Syncer) compareAtIntervals(ctx context.Context) error {
 		})
 		pause := syncInterval
 		for _, err := range results {
-			if greeted = greeted || err == nil; err != nil || time.Since(s.began) < legacyStartTime {
+			if greeted = greeted || err == nil; err != nil {
 				pause = backoff.Delay(time.Second, syncInterval, retries)
 			}
 		}

@@ -53,7 +53,6 @@ type Override struct {
 	Until   time.Time      `json:"until,omitzero"`   // when State ends by itself
 	Failed  *failure       `json:"failed,omitempty"` // only in the mark of an app that has failed; see failed.go
 	Place   *place         `json:"place,omitempty"`  // finds the backend under another name; see renamed.go
-	Proof   []byte         `json:"proof,omitempty"`  // a balancer's signature of Addr, only for releases before 1.0
 }
 
 type overrideKey struct{ pool, backend string }

@@ -323,8 +323,7 @@ const (
 const MaxPools, MaxReach = handover.MaxBatch, handover.MaxBatch
 
 // appendSpread appends the encoded form: version 1 · group (length 1) · wants 1 · weight 2 · slots 2 · left 4 · up 4 · why
-// not (length 1) · shares (length 2) · metric 4 · lost (length 1). Later versions may add fields at the end. The first
-// version ended before the shares, the second one before the metric, the third one before lost.
+// not (length 1) · shares (length 2) · metric 4 · lost (length 1). Later versions may add fields at the end.
 func appendSpread(b []byte, group string, s *forward.Report) []byte {
 	b = appendText(append(b, spreadVersion), group)
 	wants := byte(0)
@@ -348,15 +347,9 @@ func parseSpread(b []byte) (Message, error) {
 	s.Weight, s.SlotsGiven = int(r.Uint16()), int(r.Uint16())
 	s.Connections, s.BackendsUp = int(r.Uint32()), int(r.Uint32())
 	s.Excluded = strings.ToValidUTF8(r.text(election.MaxText), "?")
-	if r.Err() == nil && r.Len() > 0 {
-		s.Shares = strings.ToValidUTF8(string(r.Bytes16()), "?")
-	}
-	if r.Err() == nil && r.Len() > 0 {
-		s.Metric = r.Uint32()
-	}
-	if r.Err() == nil && r.Len() > 0 {
-		s.Lost = r.text(election.MaxNameLen)
-	}
+	s.Shares = strings.ToValidUTF8(string(r.Bytes16()), "?")
+	s.Metric = r.Uint32()
+	s.Lost = r.text(election.MaxNameLen)
 	if r.Err() != nil || version != spreadVersion {
 		return Message{}, fmt.Errorf("%w: of spreading", ErrMalformed)
 	}

@@ -156,7 +156,7 @@ func (t *Tracker) hasStopped(p status.Port, r *record) bool {
 
 // TakesNoPart is the reason for ports that are untested because of a peer.
 func TakesNoPart(spare string) string {
-	return spare + " takes no part: it is older than version 1.2, has probe_frontends = false, or its keeper is not connected"
+	return spare + " takes no part: it has probe_frontends = false, or its keeper is not connected"
 }
 
 func (t *Tracker) ownTally(spares []Spare) tally {

@@ -32,8 +32,6 @@ type Loaded struct {
 
 	Bundle *ipc.Encoded // an ipc.InEffect; nil: the balancer does not take part in 'tandem apply'
 
-	Features []ipc.Feature // that a proxy needs for it
-
 	// Differences to the configuration in effect; all empty at the start.
 	Changed  []string     // keys
 	Fixed    []string     // those keys that cannot change while the balancer runs
@@ -63,7 +61,7 @@ func (p *conversion) convert(cfg *config.Config) (made *Loaded, err error) {
 	control, proxy := controlStart(cfg, p.Version, int(cfg.Log.Level)), proxyStart(cfg, p.Loops, int(cfg.Log.Level))
 	control.Programs = p.Reload
 	made = &Loaded{Config: keeperPart(cfg), Hash: control.ConfigHash, Service: serviceOf(cfg, control.Certificates)}
-	made.Features, made.Waiting = featuresOf(cfg), cfg.WaitingRenewals()
+	made.Waiting = cfg.WaitingRenewals()
 	if usesSystemRoots(cfg) {
 		made.SystemRoots = certchain.SystemRootsSum()
 	}

@@ -247,7 +247,7 @@ func (r *Reloader) loaded(ev configLoaded) {
 		r.succeed(unchanged(now.loaded.Mount))
 	case (len(cfg.ACME.Names) > 0 || cfg.ACME.ForLabels) && !r.host.KeepsCertificates:
 		r.fail(ErrNoStateDir.Error(), "nothing has changed")
-	case r.supervisor.Proxies.Status().Busy:
+	case r.supervisor.Proxies.Status().Busy: // that includes an adopted proxy of another build, which might ignore new keys
 		r.fail("the proxy is being started or replaced", "try again when 'tandem status --verbose' shows one that is ready")
 	case !r.supervisor.Control.Connected() || !r.supervisor.Control.Ready():
 		r.fail("the control process is starting", "try again in a moment")
@@ -307,8 +307,6 @@ func (r *Reloader) prepared(who string, m *ipc.Prepared) {
 	case now == nil || now.id != m.ID || now.change == nil || now.waits != nil:
 	case m.Error != "":
 		r.fail(m.Error, "nothing has changed")
-	case who == supervise.ProxyName && now.loaded.ignoredBy(m) != "":
-		r.fail("the proxy is of an older version, and would ignore "+now.loaded.ignoredBy(m), "nothing has changed; replace it with 'tandem reload --proxy', and try again")
 	case who == supervise.ProxyName:
 		now.change.PrepareOthers()
 	default:

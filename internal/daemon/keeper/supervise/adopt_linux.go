@@ -279,3 +279,8 @@ func (o *Orphans) RemoveSocket() {
 		o.log.Warn("the socket for later keepers could not be removed", "err", err)
 	}
 }
+
+// otherBuild says whether p runs another build than the keeper. That happens if the binary is replaced and only the keeper
+// starts again. The adopted proxy then serves until its replacement is ready. It might not know the messages for certificates,
+// the access log, the first request, released VIPs and the peers' pools, and so gets none of them.
+func (p *proxy) otherBuild() bool { return p.adopted != nil && p.adopted.Build != ipc.Build() }

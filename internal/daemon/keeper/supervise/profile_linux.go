@@ -34,9 +34,6 @@ func (s *Supervisor) startProfile(m *ipc.ProfileOf, others []*children.Process) 
 		if err != nil {
 			return err
 		}
-		if proxy := s.Proxies.of(p.Child); proxy != nil && proxy.adopted != nil && !proxy.adopted.Profiles {
-			return fmt.Errorf("proxy %d was started by a version before 1.2, which takes no profiles", p.Child.PID.Load())
-		}
 		if err := p.Conn.Send(&ipc.Profile{Request: m.Request}, writer); err != nil {
 			return err
 		}

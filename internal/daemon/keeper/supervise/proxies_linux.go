@@ -379,3 +379,12 @@ func (d *Proxies) AwaitFirst(group string, epoch uint64) {
 		p.Send(&ipc.AwaitFirst{Group: group, Epoch: epoch})
 	}
 }
+
+// poolCounts returns how many pools have a backend that is up, and how many there are. Before the proxy's first report,
+// all configured pools count as one.
+func (p *proxy) poolCounts(configured int) (live, all int) {
+	if p.pools == 0 {
+		return min(p.up, 1), min(configured, 1)
+	}
+	return p.livePools, p.pools
+}

@@ -5,14 +5,12 @@
   changed_when: false
   until: >-
     tandem_cluster.rc == 0
-    and (tandem_own.reboot.safe != 'no' or tandem_own.reboot.apps_only | default(false) or tandem_only_drains | bool)
+    and (tandem_own.reboot.safe != 'no' or tandem_own.reboot.apps_only | default(false))
   vars:
     # The apps on this host go on running, since only Tandem is restarted.
     tandem_own: >-
       {{ (tandem_cluster.stdout | from_json).nodes
       | selectattr('node', 'equalto', (tandem_cluster.stdout | from_json).node) | first }}
-    # Version 1.3 says "no" in place of "after a drain", and only its words tell the two apart.
-    tandem_only_drains: "{{ 'from before the takeover' in tandem_own.reboot.why }}"
   retries: 30
   delay: 1
 

@@ -25,9 +25,5 @@ func TestOnlyChangesWithoutHeadingsAreCut(t *testing.T) {
 		if err := json.Unmarshal([]byte(sent), &v); err != nil || !slices.Equal(v.Outline(), want) {
 			t.Errorf("the version %s has %q: %v", sent, v.Outline(), err)
 		}
-		var r Report
-		if err := json.Unmarshal([]byte(sent), &r); err != nil || !slices.Equal(r.Headings, want) {
-			t.Errorf("the report %s has %q: %v", sent, r.Headings, err)
-		}
 	}
 }

@@ -21,16 +21,6 @@ func (v Version) Outline() []string {
 	return v.Headings
 }
 
-// UnmarshalJSON also reads the report of an earlier build, which has no headings.
-func (r *Report) UnmarshalJSON(b []byte) error {
-	type plain Report
-	err := json.Unmarshal(b, (*plain)(r))
-	if r.Headings == nil {
-		r.Headings = headingsOf(r.Changes)
-	}
-	return err
-}
-
 // headingsOf cuts the values and remarks off the changes of an earlier build.
 func headingsOf(changes []string) (headings []string) {
 	for _, line := range changes {

@@ -1,16 +1,14 @@
 package peers
 
-// The releases before 1.0 (fe7f843 and 5ffb9af) close the state channel over a kind of message that they do not know. So
-// these messages are wrapped: they are sent as the clients of a group with an impossible name, which every release
-// ignores if it does not know it. Release 1.0 skips unknown kinds, but expects these messages in their wrapping.
-// The name "*idle" is taken: release 1.3 sends such a list, which is ignored.
+// In the protocol of the state channel, these messages are wrapped: each is sent as the list of clients of a group with an
+// impossible name. A receiver ignores such a group if it does not know it. New messages get a kind of their own.
 const (
-	spreadGroup    = "*spread" // read since 5ffb9af
-	layer4Group    = "*layer4" // since 5ffb9af
-	readinessGroup = "*ready"  // since 1.0
-	offerGroup     = "*offer"  // since 1.0
-	copiesGroup    = "*copies" // since 1.0
-	poolsGroup     = "*pools"  // since 1.1
+	spreadGroup    = "*spread"
+	layer4Group    = "*layer4"
+	readinessGroup = "*ready"
+	offerGroup     = "*offer"
+	copiesGroup    = "*copies"
+	poolsGroup     = "*pools"
 )
 
 // appendWrapped appends the body of t after the version, if t is a message that travels wrapped.

@@ -2,9 +2,9 @@ package election
 
 import "strings"
 
-// refusalOnWire holds the phrase that encodes each kind of Refusal in Message.Text. The kind cannot have a field of its
-// own, because older versions close the state channel when a Message has an unknown field or flag. They also search the
-// text for these phrases, so the phrases are part of the protocol and must never change.
+// refusalOnWire holds the phrase that encodes each kind of Refusal in Message.Text. The phrases are part of the protocol,
+// and must never change. The kind cannot have a field of its own, because a peer closes the state channel when a Message
+// has an unknown field or flag.
 var refusalOnWire = map[RefusalKind]string{
 	RefusedUnsuited:    "clients would not be served",
 	RefusedUnfit:       " cannot serve",
