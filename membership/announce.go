@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"golang.org/x/sync/errgroup"
 )
 
 // Limits for announcements.
@@ -73,26 +74,25 @@ func (c *Cluster) announce(ctx context.Context, next announcement, b []byte, gos
 func (c *Cluster) pushToBalancers(ctx context.Context, b []byte) error {
 	frame := encodeFrame(framePush, c.wire, b)
 	var (
-		wg    sync.WaitGroup
-		mu    sync.Mutex // protects errs
-		errs  []error
-		slots = make(chan struct{}, maxPushing)
+		pushes errgroup.Group
+		mu     sync.Mutex // protects errs
+		errs   []error
 	)
+	pushes.SetLimit(maxPushing)
 	for _, m := range c.Members() {
 		if m.Self || m.Meta.Role != RoleBalancer || !m.State.Present() {
 			continue
 		}
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
+		pushes.Go(func() error {
 			if err := c.sendFrame(ctx, m.Name, frame); err != nil {
 				mu.Lock()
 				errs = append(errs, err)
 				mu.Unlock()
 			}
+			return nil
 		})
 	}
-	wg.Wait()
+	_ = pushes.Wait() // the errors are in errs
 	if len(errs) > 0 {
 		return fmt.Errorf("%w: %w", ErrNotTold, errors.Join(errs...))
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/connlimit"
 )
 
@@ -336,16 +337,16 @@ func (c *Cluster) updateTable(change func(now time.Time) []Event) {
 	c.table.mayConflict = false
 	c.mu.Unlock()
 	if len(events) > 0 {
-		wake(c.wakeup)
+		chans.Wake(c.wakeup)
 	}
-	wake(c.changeSignal)
+	chans.Wake(c.changeSignal)
 	if dispute {
-		wake(c.conflictSignal)
+		chans.Wake(c.conflictSignal)
 	}
 	for _, ev := range events {
 		c.logEvent(ev)
 		if ev.Member.Meta.Role == RoleBalancer {
-			wake(c.siteSignal)
+			chans.Wake(c.siteSignal)
 		}
 	}
 }
@@ -379,7 +380,7 @@ func (c *Cluster) markSuspect(wire string) {
 	}
 	c.table.suspect(wire, true, time.Now())
 	if r.announced.meta.Role == RoleBalancer {
-		wake(c.suspectSignal)
+		chans.Wake(c.suspectSignal)
 	}
 }
 
@@ -395,13 +396,6 @@ func (c *Cluster) count(counter *uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	*counter++
-}
-
-func wake(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
 }
 
 // Members returns all known members, sorted by name, including this node. Failed members are kept for a day, and those
@@ -612,7 +606,7 @@ func (c *Cluster) SetSeeds(seeds []string) error {
 	}
 	c.seedNames.Store(new(slices.Clone(seeds)))
 	c.seedAddrs.configure(parsed)
-	wake(c.siteSignal)
+	chans.Wake(c.siteSignal)
 	for {
 		select {
 		case c.reseed <- parsed:

@@ -16,6 +16,7 @@ import (
 	"unicode"
 
 	"github.com/hashicorp/memberlist"
+	"golang.org/x/sync/errgroup"
 )
 
 // Limits for commands between members.
@@ -212,21 +213,20 @@ func (c *Cluster) targets() []target {
 // sendCommandToAll sends one command to each target. It passes each result to the callback with, one call at a time.
 func (c *Cluster) sendCommandToAll(ctx context.Context, targets []target, op byte, body []byte, with func(i int, r report, err error)) {
 	var (
-		wg    sync.WaitGroup
-		mu    sync.Mutex // serializes the calls of the callback
-		slots = make(chan struct{}, maxSending)
+		senders errgroup.Group
+		mu      sync.Mutex // serializes the calls of the callback
 	)
+	senders.SetLimit(maxSending)
 	for i, t := range targets {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
+		senders.Go(func() error {
 			r, err := c.sendCommand(ctx, t, op, body)
 			mu.Lock()
 			defer mu.Unlock()
 			with(i, r, err)
+			return nil
 		})
 	}
-	wg.Wait()
+	_ = senders.Wait() // the errors went to the callback
 }
 
 // sendCommand sends t a command, and sends it again with a signature if t demands one. The error says why the command

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/sys/backoff"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // maxAddrs is how many addresses of one name are tried at a time.
@@ -170,19 +171,9 @@ func (c *Cluster) probe(ctx context.Context, wire string, addr netip.AddrPort) b
 		if _, err := c.ml.Ping(wire, net.UDPAddrFromAddrPort(addr)); err == nil {
 			return true
 		}
-		pause(ctx, probeTimeout) // Ping returns at once if the write fails, so space out the tries
+		chans.Sleep(ctx, probeTimeout) // Ping returns at once if the write fails, so space out the tries
 	}
 	return false
-}
-
-// pause waits for d, or until ctx ends.
-func pause(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
 }
 
 // Constants of the rejoin loop.
@@ -564,7 +555,7 @@ func (c *Cluster) watch(ctx context.Context) {
 	var last string
 	for ctx.Err() == nil {
 		balancers, members := c.watched()
-		pause(ctx, jitter(max(time.Duration(2*max(1, len(balancers))-1)*watchInterval, time.Duration(members)*watchShare)))
+		chans.Sleep(ctx, jitter(max(time.Duration(2*max(1, len(balancers))-1)*watchInterval, time.Duration(members)*watchShare)))
 		if balancers, _ = c.watched(); len(balancers) == 0 { // the balancers may have changed during the pause
 			continue
 		}

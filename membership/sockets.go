@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/connlimit"
 )
 
@@ -101,7 +102,7 @@ func (t *socketTransport) accept() {
 			return
 		case err != nil:
 			t.log.Warn("a connection for gossip could not be accepted", "err", err)
-			pause(t.ctx, acceptPause)
+			chans.Sleep(t.ctx, acceptPause)
 			continue
 		}
 		select {
@@ -121,7 +122,7 @@ func (t *socketTransport) receive() {
 			return
 		case err != nil:
 			t.log.Warn("a datagram of gossip could not be received", "err", err)
-			pause(t.ctx, acceptPause)
+			chans.Sleep(t.ctx, acceptPause)
 			continue
 		case n == 0, t.turnsAway(from.Addr()):
 			continue

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // Constants of a verification. A witness is another member that this node asks to probe the agent in doubt.
@@ -63,7 +64,7 @@ func (c *Cluster) Verify(name string) {
 
 func (c *Cluster) verify(node *memberlist.Node, v *verification) {
 	began := time.Now()
-	c.ping(node, func() { wake(v.alive) })
+	c.ping(node, func() { chans.Wake(v.alive) })
 	if !c.staysSilent(v, verifyRound) {
 		return
 	}
@@ -110,12 +111,12 @@ func (c *Cluster) staysSilent(v *verification, d time.Duration) bool {
 // probeRound probes node, and asks one balancer and two agents to do the same. Each round asks different witnesses,
 // since a witness may be dead as well.
 func (c *Cluster) probeRound(round int, node *memberlist.Node, v *verification, balancers, agents []*memberlist.Node) {
-	c.ping(node, func() { wake(v.alive) })
+	c.ping(node, func() { chans.Wake(v.alive) })
 	// Try TCP, too: if the agent is alive but starved of processor time, its kernel still accepts connections.
 	if round%knockEvery == 0 {
 		c.spawn(func() {
 			if c.ml.SendReliable(node, encodeFrame(framePush, c.wire, *c.metaBytes.Load())) == nil {
-				wake(v.alive)
+				chans.Wake(v.alive)
 			}
 		})
 	}
@@ -207,7 +208,7 @@ func (c *Cluster) handleWitness(target string, answered bool) {
 	switch v := c.verifying[target]; {
 	case v == nil:
 	case answered:
-		wake(v.alive)
+		chans.Wake(v.alive)
 	default:
 		v.silences.Add(1)
 	}

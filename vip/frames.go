@@ -9,6 +9,7 @@ import (
 
 	"github.com/mdlayher/arp"
 	"github.com/mdlayher/ethernet"
+	"github.com/tandem-lb/tandem/internal/sys/checksum"
 )
 
 // arpAnnouncement builds an ARP announcement, RFC 5227, 2.3: a broadcast request
@@ -212,28 +213,16 @@ func ndpFrame(mac, to net.HardwareAddr, src, dst netip.Addr, body []byte) []byte
 	b = append(b, s[:]...)
 	b = append(b, d[:]...)
 	b = append(b, body...)
-	binary.BigEndian.PutUint16(b[icmpOff+2:], checksum(b[ethLen:]))
+	binary.BigEndian.PutUint16(b[icmpOff+2:], icmpChecksum(b[ethLen:]))
 	return b
 }
 
-// checksum computes the ICMPv6 checksum of an IPv6 packet, RFC 4443, 2.3. The result is zero if the packet already
+// icmpChecksum computes the ICMPv6 checksum of an IPv6 packet, RFC 4443, 2.3. The result is zero if the packet already
 // contains the correct checksum.
-func checksum(ip6 []byte) uint16 {
+func icmpChecksum(ip6 []byte) uint16 {
 	body := ip6[ip6Len:]
-	sum := uint32(len(body)) + protoICMPv6
-	for _, part := range [][]byte{ip6[8:ip6Len], body} {
-		for len(part) >= 2 {
-			sum += uint32(binary.BigEndian.Uint16(part))
-			part = part[2:]
-		}
-		if len(part) == 1 {
-			sum += uint32(part[0]) << 8
-		}
-	}
-	for sum > 0xffff {
-		sum = sum>>16 + sum&0xffff
-	}
-	return ^uint16(sum)
+	pseudo := []byte{byte(len(body) >> 8), byte(len(body)), 0, protoICMPv6} // the rest of the pseudo-header, without its zeros
+	return checksum.Internet(ip6[8:ip6Len], pseudo, body)
 }
 
 // decodeNDP reads an Ethernet frame that carries a valid neighbour solicitation or
@@ -249,7 +238,7 @@ func decodeNDP(b []byte) (Frame, bool) {
 	}
 	end := icmpOff + int(binary.BigEndian.Uint16(b[ethLen+4:]))
 	lengthFits, icmpCode := end >= optOff && end <= len(b), b[icmpOff+1]
-	if !lengthFits || checksum(b[ethLen:end]) != 0 || icmpCode != 0 {
+	if !lengthFits || icmpChecksum(b[ethLen:end]) != 0 || icmpCode != 0 {
 		return Frame{}, false
 	}
 	src := netip.AddrFrom16([16]byte(b[ethLen+8:]))

@@ -123,7 +123,7 @@ func edit(b []byte, change func(b []byte) []byte) []byte {
 		end := min(len(b), icmpOff+int(b[ethLen+4])<<8+int(b[ethLen+5]))
 		if end >= optOff {
 			b[icmpOff+2], b[icmpOff+3] = 0, 0
-			sum := checksum(b[ethLen:end])
+			sum := icmpChecksum(b[ethLen:end])
 			b[icmpOff+2], b[icmpOff+3] = byte(sum>>8), byte(sum)
 		}
 	}

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"errors"
 	"maps"
-	"net"
 	"net/netip"
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/agent/docker"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/discovery/traefik"
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 )
 
 // containerPlan is how a container is announced.
@@ -30,7 +30,7 @@ func (p *containerPlan) member() bool { return len(p.apps) > 0 || p.document != 
 
 // planContainer reads a container's labels, for an agent that others reach at self. host is the ID of its engine.
 func planContainer(of docker.Container, cfg config.Docker, self netip.Addr, host string, static *traefik.Static) containerPlan {
-	labels, own := docker.Traefik(of, static), append(ownAddrs(), self)
+	labels, own := docker.Traefik(of, static), append(hostnet.OwnAddrs(), self)
 	p, doc := containerPlan{tags: map[string]string{}}, labels.Document
 	doc.Host, doc.IgnoresStatic = host, cfg.IgnoreTraefik
 	if !labels.Disabled {
@@ -81,17 +81,6 @@ func parseApp(of docker.Container, app docker.App) (*config.Labelled, error) {
 	app.Labels["tandem.port"] = port
 	said, err := config.ParseLabels(app.Labels)
 	return said, inOneLine(err)
-}
-
-// ownAddrs returns the addresses of this host, or of the container that this process runs in.
-func ownAddrs() (all []netip.Addr) {
-	addrs, _ := net.InterfaceAddrs() // without them, only the agent's own address counts
-	for _, a := range addrs {
-		if p, err := netip.ParsePrefix(a.String()); err == nil {
-			all = append(all, p.Addr())
-		}
-	}
-	return all
 }
 
 // status describes the plan for the container, whose member is called name.

@@ -17,6 +17,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/sys/backoff"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -294,7 +295,7 @@ func (a *agent) beginRestart(id string, at netip.AddrPort) error {
 	a.helpers.Go(func() {
 		ctx, cancel := context.WithTimeout(a.background, restartDrain)
 		defer cancel()
-		for !a.pollInFlight(ctx).none() && pause(ctx, minDrainPause) {
+		for !a.pollInFlight(ctx).none() && chans.Sleep(ctx, minDrainPause) {
 		}
 		began := time.Now()
 		p.signal(syscall.SIGTERM)
@@ -313,14 +314,4 @@ func (a *agent) beginRestart(id string, at netip.AddrPort) error {
 		})
 	})
 	return nil
-}
-
-// pause waits for d. It returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

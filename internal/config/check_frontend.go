@@ -21,6 +21,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 	"github.com/tandem-lb/tandem/lbcore/route"
+	"golang.org/x/net/http/httpguts"
 )
 
 // frontends checks all [[frontend]] tables. auths are the existing groups of users.
@@ -158,7 +159,7 @@ func (r *report) addedHeader(t text, example string) string {
 	example = fmt.Sprintf("for example %q", example)
 	switch name := strings.ToLower(t.V); {
 	case !t.Set || t.Bad:
-	case !isToken(t.V) || len(t.V) > maxVia:
+	case !httpguts.ValidHeaderFieldName(t.V) || len(t.V) > maxVia:
 		r.add(t.At, fmt.Sprintf("%q is not the name of a header", t.V), example)
 	case name == "x-forwarded-host" && strings.Contains(example, t.V):
 	case name == "forwarded" || strings.HasPrefix(name, "x-forwarded-"):
@@ -645,7 +646,7 @@ func isMediaType(s string) bool {
 	}
 	core := strings.TrimPrefix(strings.TrimSuffix(s, "*"), "*")
 	for part := range strings.SplitSeq(core, "/") {
-		if part != "" && !isToken(part) {
+		if part != "" && !httpguts.ValidHeaderFieldName(part) {
 			return false
 		}
 	}

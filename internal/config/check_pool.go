@@ -17,6 +17,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 	"github.com/tandem-lb/tandem/lbcore/check"
 	"github.com/tandem-lb/tandem/lbcore/option"
+	"golang.org/x/net/http/httpguts"
 )
 
 func (c *checker) pool(name string, raw *rawPool) Pool {
@@ -254,7 +255,7 @@ func (c *checker) hash(raw *rawPool) (h settings.Hash) {
 		return h
 	}
 	h.On, h.Header, _ = strings.Cut(raw.HashOn.V, ":")
-	named := h.On == "header" && isToken(h.Header)
+	named := h.On == "header" && httpguts.ValidHeaderFieldName(h.Header)
 	if !raw.HashOn.Bad && !named && raw.HashOn.V != "source" && raw.HashOn.V != "path" {
 		c.add(raw.HashOn.At, fmt.Sprintf("%q is not a valid hash key", raw.HashOn.V), `write "source", "path" or a header, as in "header:X-Tenant"`)
 	}
@@ -276,7 +277,7 @@ func (c *checker) sticky(pool string, raw *rawSticky) *settings.Sticky {
 		c.noEffect("needs a cookie", `add cookie = "lb"`, &raw.MaxAge, &raw.SameSite, &raw.Secure, &raw.Domain, &raw.HTTPOnly)
 		return nil
 	}
-	if !raw.Cookie.Bad && (!isToken(raw.Cookie.V) || !isCookieName(raw.Cookie.V)) {
+	if !raw.Cookie.Bad && (!httpguts.ValidHeaderFieldName(raw.Cookie.V) || !isCookieName(raw.Cookie.V)) {
 		c.add(raw.Cookie.At, fmt.Sprintf("%q is not the name of a cookie", raw.Cookie.V), `at most 64 letters, digits, "-", "_" and ".", as in "lb"`)
 	}
 	if raw.MaxAge.V%time.Second != 0 {

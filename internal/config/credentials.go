@@ -12,6 +12,7 @@ import (
 	"unicode"
 
 	"github.com/tandem-lb/tandem/internal/sys/textfile"
+	"golang.org/x/net/http/httpguts"
 )
 
 // maxCredentials bounds a file with credentials for another service, in bytes.
@@ -79,7 +80,7 @@ func (c *checker) tracingHeaders(t text, endpoint *url.URL) (headers string) {
 		name, value, found := strings.Cut(line, ":")
 		value = strings.TrimSpace(value)
 		switch {
-		case !found || !isToken(name) || strings.ContainsFunc(value, unicode.IsControl):
+		case !found || !httpguts.ValidHeaderFieldName(name) || strings.ContainsFunc(value, unicode.IsControl):
 			c.add(t.At, fmt.Sprintf("line %d of %s is not a header", i+1, t.V), "write one on each line, as in Authorization: Bearer TOKEN")
 			return ""
 		case slices.Contains(exporterHeaders, strings.ToLower(name)):

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"golang.org/x/net/http/httpguts"
 )
 
 // This file checks single values: names, addresses, networks, paths. Each method reports errors and returns the checked
@@ -348,7 +349,7 @@ func (r *report) responseHeaders(l list) (all [][2]string) {
 		name, value, found := strings.Cut(t.V, ":")
 		value = strings.Trim(value, " \t")
 		switch {
-		case !found || !isToken(name):
+		case !found || !httpguts.ValidHeaderFieldName(name):
 			r.add(t.At, fmt.Sprintf("%q is not a header", t.V), `write "Name: value", as in "Strict-Transport-Security: max-age=31536000"`)
 		case strings.ContainsFunc(value, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
 			r.add(t.At, fmt.Sprintf("the value of %s holds a control character", name), "leave it out")
@@ -359,11 +360,4 @@ func (r *report) responseHeaders(l list) (all [][2]string) {
 		}
 	}
 	return all
-}
-
-// isToken reports whether s can be the name of a header (RFC 9110, 5.6.2).
-func isToken(s string) bool {
-	return s != "" && strings.IndexFunc(s, func(r rune) bool {
-		return r <= ' ' || r >= 0x7f || strings.ContainsRune("\"(),/:;<=>?@[\\]{}", r)
-	}) < 0
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/net/http/httpguts"
 )
 
 // CORS says which pages of other origins may read responses: see "CORS protocol" in the Fetch standard. It is off
@@ -117,7 +119,7 @@ func (c *checker) corsNames(key string, names []string, insteadOfAsterisk string
 	for i, name := range names {
 		if name == "*" {
 			c.add(key, i, insteadOfAsterisk, `browsers do not always take "*" for any name`)
-		} else if !isToken(name) {
+		} else if !httpguts.ValidHeaderFieldName(name) {
 			c.add(key, i, "write one name in each item", "%q is not a name", name)
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"golang.org/x/net/http/httpguts"
 )
 
 // The kinds of key in Filter.KeyRateBy.
@@ -34,7 +36,7 @@ func (c *checker) keyRate(f *Filter) {
 		c.add("key_rate_by", 0, `add key_rate = "1000/h"`, "there is no rate for these keys")
 	case f.KeyRateBy == "":
 		c.add("key_rate", 0, forms, "the filter does not say what the key is")
-	case f.KeyRateBy != KeyUser && (kind != KeyHeader && kind != KeyCookie || !isToken(name)):
+	case f.KeyRateBy != KeyUser && (kind != KeyHeader && kind != KeyCookie || !httpguts.ValidHeaderFieldName(name)):
 		// The message does not quote the value, which may contain a secret API key.
 		c.add("key_rate_by", 0, forms, "this is neither a header, a cookie nor the user")
 	case r.problem(MaxKeyPer) != "":

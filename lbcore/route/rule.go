@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/net/http/httpguts"
 )
 
 // Rule says which requests it fits, and what happens to them: they go to Pool, are redirected (Redirect), or
@@ -242,7 +244,7 @@ func (c *checker) conditions() {
 		}
 	}
 	for i, m := range r.Methods {
-		if !isToken(m) || m != strings.ToUpper(m) {
+		if !httpguts.ValidHeaderFieldName(m) || m != strings.ToUpper(m) {
 			c.add("method", i, `methods are upper case: "GET"`, "%q is not a method", m)
 		}
 	}
@@ -264,13 +266,13 @@ func (c *checker) conditions() {
 		}
 	}
 	for i, h := range r.Headers {
-		if !isToken(h[0]) || !isValue(h[1]) {
+		if !httpguts.ValidHeaderFieldName(h[0]) || !isValue(h[1]) {
 			c.add("header", i, `write "Name: value", or "Name" for any value`, "%q is not a header", h[0]+": "+h[1])
 		}
 	}
 	c.atMost("header_regex", len(r.HeaderRegex))
 	for i, h := range r.HeaderRegex {
-		if !isToken(h[0]) || h[1] == "" {
+		if !httpguts.ValidHeaderFieldName(h[0]) || h[1] == "" {
 			c.add("header_regex", i, `write "Name: EXPRESSION"`, "%q is not a header and an expression", h[0]+": "+h[1])
 		}
 		c.regex("header_regex", h[1])
@@ -460,7 +462,7 @@ func (c *checker) names(key string, names []string, forbidden []string) {
 
 func (c *checker) name(key string, i int, name string, forbidden []string) {
 	switch {
-	case !isToken(name):
+	case !httpguts.ValidHeaderFieldName(name):
 		c.add(key, i, `write "Name: value"; only the name where headers are removed`, "%q is not the name of a header", name)
 	case slices.ContainsFunc(forbidden, func(f string) bool { return sameFieldName([]byte(name), []byte(f)) }):
 		remedy := "leave it out"
@@ -473,13 +475,6 @@ func (c *checker) name(key string, i int, name string, forbidden []string) {
 
 func isForwarded(name string) bool {
 	return slices.ContainsFunc(forwardedFields, func(f string) bool { return sameFieldName([]byte(name), []byte(f)) })
-}
-
-// isToken reports whether s is a token (RFC 9110, 5.6.2).
-func isToken(s string) bool {
-	return s != "" && strings.IndexFunc(s, func(r rune) bool {
-		return r <= ' ' || r >= 0x7f || strings.ContainsRune("\"(),/:;<=>?@[\\]{}", r)
-	}) < 0
 }
 
 // isValue reports whether s can be the value of a header as a whole.

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"golang.org/x/net/http/httpguts"
 )
 
 // A slip is a value that compiles, but almost certainly fits other requests than its author meant, so that it protects
@@ -237,7 +239,7 @@ func HostSlip(h string) (msg, remedy string) {
 }
 
 func (c *checker) nameSlip(key string, i int, name string) {
-	if isToken(name) && strings.ContainsAny(name, "*|^$'`") {
+	if httpguts.ValidHeaderFieldName(name) && strings.ContainsAny(name, "*|^$'`") {
 		c.add(key, i, "list each header by its whole name; remove_request_headers_regex of a filter takes a pattern", "%q is compared as one name, not as a pattern", name)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // A frontend or pool is judged by what its recent clients have got, whatever the checks say. Only then is the cause named.
@@ -161,10 +162,10 @@ func (s *service) trouble(c status.Cluster) Trouble {
 		t.Do = remedy
 		return t
 	}
-	t.What = fmt.Sprintf("%s %s did not serve %s.", either(s.isPool, "Pool", "Frontend"), s.name, failures(s.Recent))
+	t.What = fmt.Sprintf("%s %s did not serve %s.", phrase.Either(s.isPool, "Pool", "Frontend"), s.name, failures(s.Recent))
 	if culprits := s.culprits(); len(culprits) > 0 && !s.overloaded {
-		t.What += fmt.Sprintf(" %s %s out.", names(culprits), either(len(culprits) == 1, "stands", "stand"))
-		t.Do = "tandem why " + quote(s.name+"/"+culprits[0])
+		t.What += fmt.Sprintf(" %s %s out.", names(culprits), phrase.Either(len(culprits) == 1, "stands", "stand"))
+		t.Do = "tandem why " + phrase.ForShell(s.name+"/"+culprits[0])
 	} else {
 		t.Do = s.remedy(c)
 	}
@@ -189,7 +190,7 @@ var causes = map[status.Outcome]string{
 func failures(r status.Recent) string {
 	cause, n := r.Cause()
 	return fmt.Sprintf("%d of %d requests in the last %.0f s: %s%s",
-		r.Unserved(), r.Total(), r.Window.Seconds(), either(n < r.Unserved(), "most often ", ""), causes[cause])
+		r.Unserved(), r.Total(), r.Window.Seconds(), phrase.Either(n < r.Unserved(), "most often ", ""), causes[cause])
 }
 
 // standsOut is how many times as often as the others a backend must fail to be named.
@@ -231,7 +232,7 @@ func (s *service) remedy(c status.Cluster) string {
 	case cause == status.BadGateway:
 		return "remove the cause of the last failure; the balancer's log names each cause, with its backend"
 	case cause == status.NoBackend:
-		return "tandem backends " + quote(s.name)
+		return "tandem backends " + phrase.ForShell(s.name)
 	case cause == status.QueueLimit, slow && s.queueing:
 		return "add backends, or find what slows the apps; if they can take more, " + change(c, "raise the pool's maxconn", "pool.maxconn")
 	case slow:
@@ -242,7 +243,7 @@ func (s *service) remedy(c status.Cluster) string {
 
 // relieve is the remedy for slow apps. limited says that their pool has a maxconn.
 func relieve(c status.Cluster, limited bool) string {
-	edit := either(limited, "lower", "set") + " the pool's maxconn to the number of workers of one app"
+	edit := phrase.Either(limited, "lower", "set") + " the pool's maxconn to the number of workers of one app"
 	return "find what slows the apps; if they are overloaded, add backends or, unless they hold long polls or streams, " +
 		change(c, edit, "pool.maxconn")
 }

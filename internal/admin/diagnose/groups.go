@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // group looks for the active balancer of a VIP group, and for one that could take over.
@@ -113,7 +114,7 @@ func (f *finder) spares(group, vips, active string) {
 	case speaksVRRP(f.c, group):
 		f.add("spare-unseen", false, "look at keepalived and its proxy on the other host", "Only keepalived can take over %s. A VRRP backup sends nothing, so %s cannot see whether it runs.", vips, active)
 	case len(obstacles) == 0:
-		do := either(setupOf(f.c).apply, "start the second balancer; to set one up: sudo tandem init --invite", "start 'tandem lb' on a second machine")
+		do := phrase.Either(setupOf(f.c).apply, "start the second balancer; to set one up: sudo tandem init --invite", "start 'tandem lb' on a second machine")
 		f.add("no-spare", true, do, "%s (there is no other balancer).", noSpare(f.c, group, vips, active))
 	case f.lacksSpareVote(group) && !slices.ContainsFunc(obstacles, func(o obstacle) bool { return !o.votes }): // that is reported, and says more
 	case !slices.ContainsFunc(obstacles, func(o obstacle) bool { return !o.blocked }): // likewise
@@ -139,7 +140,7 @@ func (f *finder) tiedGroups(name string) {
 			continue
 		}
 		if others := activeIn(f.c, g.TiedTo); len(others) == 1 && others[0] != v.Node {
-			do := "tandem handover --to " + quote(others[0]) + " --group " + quote(name) + "; then " + change(f.c, "give these VIPs one group", "vip.group")
+			do := "tandem handover --to " + phrase.ForShell(others[0]) + " --group " + phrase.ForShell(name) + "; then " + change(f.c, "give these VIPs one group", "vip.group")
 			f.add("groups-apart", len(v.Status.Frontends) == 0, do,
 				"%s has the group %s, but %s has %s. If they are the two sides of a gateway, its traffic may not get through.", v.Node, name, others[0], g.TiedTo)
 		}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // A bare 'tandem handover' moves every group away from where it is, to whomever the election chooses. So advice names the
@@ -15,7 +16,7 @@ type move struct{ group, to string }
 
 // HandoverCommand returns the command that moves one group, and no other.
 func HandoverCommand(group, to string) string {
-	return "tandem handover --to " + quote(to) + " --group " + quote(group)
+	return "tandem handover --to " + phrase.ForShell(to) + " --group " + phrase.ForShell(group)
 }
 
 // handovers returns the command line that makes these moves, and leaves the other groups where they are.
@@ -23,7 +24,7 @@ func handovers(c status.Cluster, moves ...move) string {
 	to := moves[0].to
 	endsElsewhere := func(group string) bool { return !slices.Contains(moves, move{group, to}) && !isAt(c, group, to) }
 	if !slices.ContainsFunc(groupsOf(c), endsElsewhere) {
-		return "tandem handover --to " + quote(to)
+		return "tandem handover --to " + phrase.ForShell(to)
 	}
 	var commands []string
 	for _, m := range moves {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 )
 
@@ -136,7 +137,7 @@ func (f *finder) poolsOf() (all []*pool) {
 				p.emptyAt = append(p.emptyAt, v.Node)
 			}
 			if reported.InMaintenance {
-				p.inMaintenance, p.undo = true, quote(p.name+"/*")
+				p.inMaintenance, p.undo = true, phrase.ForShell(p.name+"/*")
 			}
 			for _, b := range reported.Backends {
 				if b.State == status.BackendDown && !isDown(b) {
@@ -153,7 +154,7 @@ func (f *finder) poolsOf() (all []*pool) {
 					p.full = append(p.full, key[1])
 				}
 				if b.State != status.BackendDown && b.Override != nil && b.Override.State != "" && p.undo == "" {
-					p.undo = quote(p.name + "/" + key[1])
+					p.undo = phrase.ForShell(p.name + "/" + key[1])
 				}
 				if b.Suspect && b.Reason != "" {
 					p.restarting = append(p.restarting, key[1])
@@ -217,11 +218,11 @@ func (f *finder) backends() {
 			f.all, reported = append(f.all, t), reported+1
 		}
 		if failing := p.failing(); len(failing) > 0 && len(notes) < maxPools {
-			what := fmt.Sprintf("%s of pool %s %s requests fail.", names(failing), p.name, either(len(failing) == 1, "is up, but most of its", "are up, but most of their"))
+			what := fmt.Sprintf("%s of pool %s %s requests fail.", names(failing), p.name, phrase.Either(len(failing) == 1, "is up, but most of its", "are up, but most of their"))
 			if len(failing) == 1 && slices.Contains(p.restarting, failing[0]) { // its errors are attempts of requests that still wait
 				what = fmt.Sprintf("%s of pool %s does not answer just now. It may be restarting.", failing[0], p.name)
 			}
-			t := Trouble{ID: "backend-failing", Pool: p.name, What: what, Do: "tandem why " + quote(p.name+"/"+failing[0])}
+			t := Trouble{ID: "backend-failing", Pool: p.name, What: what, Do: "tandem why " + phrase.ForShell(p.name+"/"+failing[0])}
 			notes = append(notes, t)
 		}
 	}
@@ -281,10 +282,10 @@ func (f *finder) pool(p *pool, failed int, apps []status.Outside) (t Trouble, fo
 	all := len(p.up) + len(p.paused) + len(p.down)
 	t = Trouble{Bad: true, Do: AddBackend(p.name)}
 	if all == 0 && setupOf(f.c).apply && !strings.HasSuffix(p.name, settings.LabelSuffix) { // as 'tandem init' sets a site up
-		t.Do = fmt.Sprintf("start its agents; to add an app: sudo tandem init --invite --pool %s --app-port PORT", quote(p.name))
+		t.Do = fmt.Sprintf("start its agents; to add an app: sudo tandem init --invite --pool %s --app-port PORT", phrase.ForShell(p.name))
 	}
 	if len(p.down) > 0 {
-		t.Do = "tandem why " + quote(p.down[0])
+		t.Do = "tandem why " + phrase.ForShell(p.down[0])
 	}
 	disputed := p.disputed()
 	if p.overloaded { // a balancer without clients may see them up, but would do no better
@@ -298,7 +299,7 @@ func (f *finder) pool(p *pool, failed int, apps []status.Outside) (t Trouble, fo
 		t.What = fmt.Sprintf("No backend of pool %s is up: its requests fail. %s down.", p.name, plural.Count(p.appsDown, "app is", "apps are"))
 		t.Do = "tandem members"
 		if len(apps) > 0 {
-			t.Do = "tandem why " + quote(apps[0].App)
+			t.Do = "tandem why " + phrase.ForShell(apps[0].App)
 		}
 	case all == 0 && (f.justStarted() || p.moreUp || outside > 0):
 		return t, false
@@ -316,27 +317,27 @@ func (f *finder) pool(p *pool, failed int, apps []status.Outside) (t Trouble, fo
 	case len(p.up) == 0 && p.overloaded:
 		t.What = fmt.Sprintf("The backends of pool %s look overloaded: they are too slow for their checks (%s).", p.name, names(p.down))
 	case len(p.up) == 0 && disputed != "":
-		t.What, t.Do = fmt.Sprintf("No backend of pool %s passes the checks of all balancers.", p.name), "tandem why "+quote(p.name+"/"+disputed)
+		t.What, t.Do = fmt.Sprintf("No backend of pool %s passes the checks of all balancers.", p.name), "tandem why "+phrase.ForShell(p.name+"/"+disputed)
 		if len(p.emptyAt) > 0 {
 			t.What = fmt.Sprintf("Requests for pool %s fail if they go through %s.", p.name, names(p.emptyAt))
 		}
 	case len(p.up) == 0 && len(p.paused) > 0:
-		t.What = fmt.Sprintf("No backend of pool %s is up: its requests fail. %s %s %s.", p.name, names(p.paused), either(len(p.paused) == 1, "is", "are"), p.howPaused())
+		t.What = fmt.Sprintf("No backend of pool %s is up: its requests fail. %s %s %s.", p.name, names(p.paused), phrase.Either(len(p.paused) == 1, "is", "are"), p.howPaused())
 		if p.undo != "" {
 			t.Do = "tandem ready " + p.undo
 		}
 		if p.missing == 0 { // the others are expected to be down, as the standbys of a database are
-			t.Do = either(p.undo != "", t.Do, "tandem why "+quote(p.paused[0]))
+			t.Do = phrase.Either(p.undo != "", t.Do, "tandem why "+phrase.ForShell(p.paused[0]))
 			return t, true
 		}
-		t.What += fmt.Sprintf(" %s %s down.", names(p.down), either(len(p.down) == 1, "is", "are"))
+		t.What += fmt.Sprintf(" %s %s down.", names(p.down), phrase.Either(len(p.down) == 1, "is", "are"))
 	case len(p.up) == 0:
 		t.What = fmt.Sprintf("No backend of pool %s is up (%s): its requests fail.", p.name, names(p.down))
 	case p.mostUp < p.minimum && (p.missing == 0 || len(p.down) == 0) && !p.unchecked && !f.justStarted():
 		t.What = fmt.Sprintf("Pool %s has only %d of the %d backends that min_backends asks for.", p.name, p.mostUp, p.minimum)
 		if len(p.paused) > 0 {
 			t.Bad = p.mostUp+len(p.paused) < p.minimum
-			t.What += fmt.Sprintf(" %s %s %s.", names(p.paused), either(len(p.paused) == 1, "is", "are"), p.howPaused())
+			t.What += fmt.Sprintf(" %s %s %s.", names(p.paused), phrase.Either(len(p.paused) == 1, "is", "are"), p.howPaused())
 		}
 		if p.undo != "" {
 			t.Do = "tandem ready " + p.undo
@@ -346,10 +347,10 @@ func (f *finder) pool(p *pool, failed int, apps []status.Outside) (t Trouble, fo
 	case p.expected > 0:
 		t.What = fmt.Sprintf("Pool %s has only %d of the %d backends that it expects.", p.name, p.expected-p.missing, p.expected)
 		if len(p.down) > 0 {
-			t.What += fmt.Sprintf(" %s %s down.", names(p.down), either(len(p.down) == 1, "is", "are"))
+			t.What += fmt.Sprintf(" %s %s down.", names(p.down), phrase.Either(len(p.down) == 1, "is", "are"))
 		}
 	default:
-		t.What = fmt.Sprintf("%d of %d backends of pool %s %s down: %s.", len(p.down), all, p.name, either(len(p.down) == 1, "is", "are"), names(p.down))
+		t.What = fmt.Sprintf("%d of %d backends of pool %s %s down: %s.", len(p.down), all, p.name, phrase.Either(len(p.down) == 1, "is", "are"), names(p.down))
 	}
 	if disputed != "" {
 		t.What += fmt.Sprintf(" The balancers disagree: %s is down for %s, but up for %s.", disputed, names(p.downAt[disputed]), names(p.upAt[disputed]))
@@ -376,10 +377,10 @@ func (f *finder) failedApps(by map[string][]status.FailedApp) {
 	for _, pool := range pools[:min(len(pools), maxPools)] {
 		var apps, arguments []string
 		for _, a := range by[pool] {
-			apps, arguments = append(apps, a.App), append(arguments, quote(pool+"/"+a.App))
+			apps, arguments = append(apps, a.App), append(arguments, phrase.ForShell(pool+"/"+a.App))
 		}
 		if len(apps) > maxNames {
-			arguments = []string{quote(pool + "/*")}
+			arguments = []string{phrase.ForShell(pool + "/*")}
 		}
 		what := fmt.Sprintf("%s of pool %s have failed: their agents vanished without leaving.", names(apps), pool)
 		do := "bring their hosts and agents back, or replace the apps; if they are gone for good: "
@@ -421,8 +422,8 @@ func (f *finder) apps(by map[string][]status.Outside) {
 			apps[o.Why] = append(apps[o.Why], o.App)
 		}
 		for _, why := range reasons[:min(len(reasons), maxNames)] {
-			what := fmt.Sprintf("%s of pool %s %s no requests. %s", names(apps[why]), pool, either(len(apps[why]) == 1, "gets", "get"), why)
-			f.all = append(f.all, Trouble{ID: "app-in-no-pool", Bad: true, Pool: pool, Do: "tandem why " + quote(apps[why][0]), What: strings.TrimSpace(what)})
+			what := fmt.Sprintf("%s of pool %s %s no requests. %s", names(apps[why]), pool, phrase.Either(len(apps[why]) == 1, "gets", "get"), why)
+			f.all = append(f.all, Trouble{ID: "app-in-no-pool", Bad: true, Pool: pool, Do: "tandem why " + phrase.ForShell(apps[why][0]), What: strings.TrimSpace(what)})
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // reachOf returns what probes have shown of a balancer. The active one knows it first. The result is empty if all balancers
@@ -127,7 +128,7 @@ func (f *finder) sharedPorts() {
 
 func stopListener(node string, l status.ForeignListener) string {
 	if l.Unit != "" {
-		return fmt.Sprintf("systemctl disable --now %s, on %s; or give it another port", quote(l.Unit), node)
+		return fmt.Sprintf("systemctl disable --now %s, on %s; or give it another port", phrase.ForShell(l.Unit), node)
 	}
 	return fmt.Sprintf("stop it on %s and keep it from starting again, or give it another port; 'ss -lntup sport = %d' shows it", node, l.Port.Addr.Port())
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 )
 
@@ -138,7 +139,7 @@ func withApps(r status.Reboot, c status.Cluster, v status.NodeView) status.Reboo
 				return r
 			}
 			if slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.ID == p.Present && b.State == status.BackendUp && !elsewhere(b) }) {
-				writer := quote(p.Name + "/" + strings.TrimPrefix(p.Present, status.StaticPrefix))
+				writer := phrase.ForShell(p.Name + "/" + strings.TrimPrefix(p.Present, status.StaticPrefix))
 				r = refusal("tandem drain "+writer+", which ends its sessions; after the reboot: tandem ready "+writer,
 					"The present server of pool %s runs on this host, and gets all its sessions. Tandem alone can be restarted there.", p.Name)
 				r.AppsOnly = true
@@ -342,7 +343,7 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 		return no(blocked.do, "%s is active, but does not get all clients: %s.", active, blocked.why)
 	case a.Fresh() && uncheckedWriter(a.Status) != "":
 		writer := uncheckedWriter(a.Status)
-		return no("tandem why "+quote(writer), "%s is active, but cannot check the present server %s. Alone, it would end that server's sessions.", active, writer)
+		return no("tandem why "+phrase.ForShell(writer), "%s is active, but cannot check the present server %s. Alone, it would end that server's sessions.", active, writer)
 	case g.State == status.GroupDraining && g.Left == 0:
 		return no(wait, "%s is active, but %s has not finished the handover yet.", active, v.Node)
 	case g.OpenDrain:

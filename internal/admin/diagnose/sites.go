@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 const ownKeys = "stop the copy, delete its key files, make new ones with 'tandem keygen', and give those to its machines (docs/operate/machines.md has the steps)"
@@ -83,7 +84,7 @@ func (f *finder) election(group string) {
 // orDismiss continues the advice to bring a balancer back.
 func orDismiss(c status.Cluster, node string) string {
 	if own, _ := c.Find(c.Node); own.Status != nil && own.Status.HasVoter(node) {
-		return "; if it is gone for good, take it out of cluster.voters, and then: tandem dismiss " + quote(node)
+		return "; if it is gone for good, take it out of cluster.voters, and then: tandem dismiss " + phrase.ForShell(node)
 	}
-	return "; if it is gone for good: tandem dismiss " + quote(node)
+	return "; if it is gone for good: tandem dismiss " + phrase.ForShell(node)
 }

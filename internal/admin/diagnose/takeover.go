@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // Alone returns the cluster as far as the status of one balancer shows it. The others are known by their adverts.
@@ -59,7 +60,7 @@ func obstacleOf(c status.Cluster, group, node string) obstacle {
 		return cannotServe(c, group, node, g.Unfit(), g.LacksBackends)
 	case uncheckedWriter(v.Status) != "":
 		writer := uncheckedWriter(v.Status)
-		return obstacle{why: fmt.Sprintf("%s cannot check the present server %s, which another balancer sees up", node, writer), do: "tandem why " + quote(writer)}
+		return obstacle{why: fmt.Sprintf("%s cannot check the present server %s, which another balancer sees up", node, writer), do: "tandem why " + phrase.ForShell(writer)}
 	case g.Votes != nil && len(g.Votes.Ready()) < g.Votes.Majority:
 		return obstacle{why: node + " reaches no majority of the voters", do: restoreVoters(c, g.Votes), votes: true}
 	case heard && advert.Priority == 0 && advert.State == g.State:

@@ -134,12 +134,3 @@ func join(vips []netip.Addr) string {
 
 // vipsOf names a group by its addresses, since most groups have no name that their operator has chosen.
 func vipsOf(g status.Group) string { return cmp.Or(join(g.VIPs), "group "+g.Name) }
-
-// quote makes a name one word of a command, whatever a shell would otherwise do with it.
-func quote(name string) string {
-	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-:/@"
-	if strings.Trim(name, plain) == "" {
-		return name
-	}
-	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
-}

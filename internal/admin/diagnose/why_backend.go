@@ -9,6 +9,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -197,7 +198,7 @@ func storyOf(c status.Cluster, name string, seen []backendView, all []status.Ent
 	story.Why += last.sentence()
 	var others []string
 	for _, s := range seen {
-		if id := quote(s.pool + "/" + strings.TrimPrefix(s.b.ID, status.StaticPrefix)); s.id() != first.id() && !slices.Contains(others, id) {
+		if id := phrase.ForShell(s.pool + "/" + strings.TrimPrefix(s.b.ID, status.StaticPrefix)); s.id() != first.id() && !slices.Contains(others, id) {
 			others = append(others, id)
 		}
 	}
@@ -232,7 +233,7 @@ func verdict(c status.Cluster, first backendView, same []backendView, rate statu
 	case rate.Errors > 0:
 		return fmt.Sprintf("%s fails %.1f requests a second", who, rate.Errors), "It is up."
 	case recent.Unserved() > 0:
-		return who + either(IsOutage(&recent), " is up, but fails its clients", " is up, with a few errors"), "It did not serve " + failures(recent) + "."
+		return who + phrase.Either(IsOutage(&recent), " is up, but fails its clients", " is up, with a few errors"), "It did not serve " + failures(recent) + "."
 	case rate.Requests > 0:
 		return fmt.Sprintf("%s gets requests: %.1f a second", who, rate.Requests), "Nothing is wrong with it now."
 	case current > 0:
@@ -351,7 +352,7 @@ func nextFor(s backendView, same []backendView) []string {
 		return next
 	}
 	if s.present != "" && s.present != s.b.ID {
-		present := quote(s.pool + "/" + strings.TrimPrefix(s.present, status.StaticPrefix))
+		present := phrase.ForShell(s.pool + "/" + strings.TrimPrefix(s.present, status.StaticPrefix))
 		return []string{fmt.Sprintf("'tandem drain %s' ends the present server's sessions, and the first server that is up takes over; 'tandem ready %[1]s' undoes the drain", present)}
 	}
 	if recentOf(same).Unserved() > 0 || slices.ContainsFunc(same, func(o backendView) bool { return o.b.Live != nil && o.b.Live.Errors > 0 }) {
@@ -359,8 +360,8 @@ func nextFor(s backendView, same []backendView) []string {
 		if member != "" {
 			log += fmt.Sprintf("; 'tandem logs %s' shows it if its agent runs the app", member)
 		}
-		drain := either(s.present != "", "ends its sessions", "gives it no new requests")
-		return []string{log, fmt.Sprintf("if other backends can take over: 'tandem drain %s' %s; 'tandem ready %[1]s' undoes the drain", quote(s.pool+"/"+name), drain)}
+		drain := phrase.Either(s.present != "", "ends its sessions", "gives it no new requests")
+		return []string{log, fmt.Sprintf("if other backends can take over: 'tandem drain %s' %s; 'tandem ready %[1]s' undoes the drain", phrase.ForShell(s.pool+"/"+name), drain)}
 	}
 	return []string{"'tandem top' shows who gets how many"}
 }
@@ -396,7 +397,7 @@ func outsideStory(v status.NodeView, o status.Outside, all []status.Entry) statu
 		}
 	}
 	if slices.ContainsFunc(v.Status.Failed, func(a status.FailedApp) bool { return a.Pool == o.Pool && a.App == o.App }) {
-		next[1] = "if it is gone for good: tandem dismiss " + quote(o.Pool+"/"+o.App)
+		next[1] = "if it is gone for good: tandem dismiss " + phrase.ForShell(o.Pool+"/"+o.App)
 	}
 	return status.Story{
 		Headline: fmt.Sprintf("%s gets no requests: it is not in pool %s", o.App, o.Pool), Why: o.Why, Complete: true,

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 )
 
@@ -417,7 +418,7 @@ func evidence(e status.Entry, around []status.Entry) []string {
 	around = around[first:]
 	for i, o := range around {
 		if o.Kind == timeline.KindMember && o.Node == e.Node && o.Subject == e.Peer && (o.To == string(status.MemberFailed) || o.To == string(status.MemberLeft)) && e.Peer != "" {
-			out = append(out, fmt.Sprintf("gossip reported %s as %s %v %s", o.Subject, o.To, round(max(o.Time.Sub(e.Time), e.Time.Sub(o.Time))), either(o.Time.After(e.Time), "later", "before")))
+			out = append(out, fmt.Sprintf("gossip reported %s as %s %v %s", o.Subject, o.To, round(max(o.Time.Sub(e.Time), e.Time.Sub(o.Time))), phrase.Either(o.Time.After(e.Time), "later", "before")))
 		}
 		askedBefore := o.Kind == timeline.KindCommand && o.To == "asked" && !o.Time.After(e.Time.Add(time.Second))
 		if askedBefore && movesVIP(o.Subject) && !refusedBefore(e.Time, o, around[i+1:]) {
@@ -449,13 +450,6 @@ func paths(answers map[string]int) string {
 		}
 	}
 	return strings.Join(words, ", ")
-}
-
-func either(is bool, yes, no string) string {
-	if is {
-		return yes
-	}
-	return no
 }
 
 // round rounds a duration to a precision that is useful to people.

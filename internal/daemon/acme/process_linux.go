@@ -19,6 +19,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/sys/certchain"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/connlimit"
 	"golang.org/x/sync/errgroup"
 )
@@ -105,13 +106,6 @@ func newProcess(conn *ipc.Conn, level *slog.LevelVar, log *slog.Logger) *process
 	}
 }
 
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // configure takes in the keeper's settings.
 func (p *process) configure(m *ipc.Certify) {
 	p.level.Set(slog.Level(m.LogLevel))
@@ -129,10 +123,10 @@ func (p *process) configure(m *ipc.Certify) {
 	}
 	p.cfg = m
 	if first || !slices.Equal(was.Peers, m.Peers) {
-		wake(p.peers)
+		chans.Wake(p.peers)
 	}
 	if first || !sameConfig(*was, *m) {
-		wake(p.reconfigured)
+		chans.Wake(p.reconfigured)
 		p.persist()
 	}
 }
@@ -271,7 +265,7 @@ func (p *process) retryNow(m *ipc.RetryCerts) {
 			p.store.retryNow(p.cfg.Node, time.Now())
 		}
 		p.persist()
-		wake(p.peers)
+		chans.Wake(p.peers)
 	}
 }
 
@@ -282,7 +276,7 @@ func (p *process) merge(ctx context.Context, other CertStore) {
 	changed := !reflect.DeepEqual(merged, p.store)
 	if changed {
 		p.store = merged
-		wake(p.replanned)
+		chans.Wake(p.replanned)
 		p.persist()
 	}
 	p.mu.Unlock()
@@ -306,7 +300,7 @@ func (p *process) work(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-p.reconfigured:
-			wake(p.reconfigured)
+			chans.Wake(p.reconfigured)
 		}
 		end()
 		g.Wait()

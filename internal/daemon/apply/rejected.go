@@ -10,6 +10,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // Rejected returns the files of a bundle whose edits were taken back when it was undone. The bundle was read from file, for
@@ -36,7 +37,7 @@ func NextStep(err error, rejected []string) error {
 	var restore []string
 	for _, path := range rejected {
 		err = fmt.Errorf("%w\nthe file that was refused is kept as %s", err, path+RejectedSuffix)
-		restore = append(restore, "sudo cp "+ShellWord(path+RejectedSuffix)+" "+ShellWord(path))
+		restore = append(restore, "sudo cp "+phrase.ForShell(path+RejectedSuffix)+" "+phrase.ForShell(path))
 	}
 	force := "--force applies it all the same"
 	if len(restore) > 0 {

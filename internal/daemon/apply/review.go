@@ -12,6 +12,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
 
@@ -204,18 +205,10 @@ type mergeText struct {
 func (r Review) mergeCommand(file, dir string, base, other mergeText) (string, error) {
 	dir = filepath.Join(config.AppliedDir(r.Home), dir)
 	err := errors.Join(makeDir(config.AppliedDir(r.Home), 0o711), makeDir(dir, 0o700))
-	command := "git merge-file " + ShellWord(file)
+	command := "git merge-file " + phrase.ForShell(file)
 	for _, t := range []mergeText{base, other} {
 		err = errors.Join(err, statefile.Replace(filepath.Join(dir, t.name), t.text, 0o600))
-		command += " " + ShellWord(filepath.Join(dir, t.name))
+		command += " " + phrase.ForShell(filepath.Join(dir, t.name))
 	}
 	return command, errors.Join(err, removeOthers(dir, []string{base.name, other.name}))
-}
-
-// ShellWord quotes a path for a shell, if that is needed.
-func ShellWord(path string) string {
-	if strings.Trim(strings.ToLower(path), "abcdefghijklmnopqrstuvwxyz0123456789/._-") == "" {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // setBackend runs an operator's command about one backend.
@@ -33,7 +34,7 @@ func (p *Process) changeBackend(o api.BackendCommand, who string) (overrides.Cha
 	}
 	change, err := p.overrides.Change(o, who, overrides.Target{Lists: known, Pool: pool, Backend: b, Present: seen.isPresent(pool, b.ID)})
 	if err == nil {
-		wake(p.listsStale)
+		chans.Wake(p.listsStale)
 	}
 	return change, err
 }
@@ -65,6 +66,6 @@ func describeCommand(o api.BackendCommand) string {
 // newSyncer returns what exchanges the overrides with the other balancers. The cluster must be open.
 func (p *Process) newSyncer() *overrides.Syncer {
 	return overrides.NewSyncer(p.overrides, overrides.SyncConfig{
-		Cluster: p.cluster, Balancers: p.otherBalancers, Changed: func() { wake(p.listsStale) },
+		Cluster: p.cluster, Balancers: p.otherBalancers, Changed: func() { chans.Wake(p.listsStale) },
 	})
 }

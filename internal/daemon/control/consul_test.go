@@ -10,6 +10,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/discovery/consul"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -26,7 +27,7 @@ func TestAConsulServiceThatComesBackAfterAReloadHasItsBackendsAtOnce(t *testing.
 	defer server.Close()
 	changed := make(chan struct{}, 1)
 	catalog := consul.New(func() settings.Consul { return settings.Consul{Address: server.URL} })
-	r := newResolver(sources(catalog), func() { wake(changed) }, slog.New(slog.DiscardHandler))
+	r := newResolver(sources(catalog), func() { chans.Wake(changed) }, slog.New(slog.DiscardHandler))
 	defer r.names.Close()
 	for i, service := range []string{"consul:blue", "consul:green", "consul:blue"} {
 		pools := []settings.Members{{Name: "web", Backends: []settings.StaticBackend{{Host: service}}}}

@@ -27,6 +27,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/control/recorder"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/discovery/consul"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/subnets"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -137,7 +138,7 @@ func newProcess(keeper *ipc.Conn, level *slog.LevelVar, log *slog.Logger) *Proce
 	p.catalog = consul.New(func() settings.Consul { return p.config.Load().Consul })
 	p.pools = &poolSet{
 		began: p.began, overrides: p.overrides, observed: p.observed, labels: labels.New(log, failedGrace), config: p.config.Load,
-		resolver: newResolver(sources(p.catalog), func() { wake(p.listsStale) }, log),
+		resolver: newResolver(sources(p.catalog), func() { chans.Wake(p.listsStale) }, log),
 	}
 	return p
 }
@@ -186,7 +187,7 @@ func (p *Process) handleKeeper(m ipc.Message, files []*os.File) {
 		p.timeline.Enqueue(func() { p.timeline.Record(served(m)) })
 	case *ipc.KeeperState:
 		p.observed.setKeeper(m)
-		wake(p.keeperReported)
+		chans.Wake(p.keeperReported)
 		p.timeline.Enqueue(func() { p.timeline.RecordProcesses(m); p.timeline.RecordTracks(m.Tracks) })
 	}
 	for _, f := range files {
@@ -312,7 +313,7 @@ func (p *Process) serveLinks(ctx context.Context) error {
 // handleProxy handles a proxy's message. A new proxy reports at once, and gets its lists only then, so that the lists
 // can build on what it already has.
 func (p *Process) handleProxy(conn *ipc.Conn, m ipc.Message, files []*os.File) {
-	closeAll(files)
+	ipc.CloseFiles(files)
 	if m, ok := m.(*ipc.RunCheck); ok {
 		p.programs.RunCheck(m, conn)
 		return
@@ -338,7 +339,7 @@ func (p *Process) handleProxy(conn *ipc.Conn, m ipc.Message, files []*os.File) {
 		p.cluster.Verify(name)
 	}
 	if needsLists {
-		wake(p.listsStale)
+		chans.Wake(p.listsStale)
 	}
 }
 

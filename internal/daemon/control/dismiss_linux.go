@@ -11,6 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -98,6 +99,6 @@ func (p *Process) forgetBalancer(name string) (known bool, err error) {
 		}
 	}
 	p.cluster.Forget(name)
-	wake(p.listsStale)
+	chans.Wake(p.listsStale)
 	return true, p.keeper.Send(&ipc.Dismissed{Node: name})
 }

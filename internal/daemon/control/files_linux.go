@@ -33,7 +33,7 @@ func inheritFiles(m *ipc.ControlStart, files []*os.File) (*inheritedFiles, error
 	if m.StatsSocket && len(files) > 1 {
 		last := len(files) - 1
 		if g.stats, err = listener(files[last], "[stats] socket"); err != nil {
-			closeAll(files[:last])
+			ipc.CloseFiles(files[:last])
 			return nil, err
 		}
 		files = files[:last]
@@ -43,7 +43,7 @@ func inheritFiles(m *ipc.ControlStart, files []*os.File) (*inheritedFiles, error
 		want = 2
 	}
 	if n := len(files) - want; n != 0 && n != stateFiles {
-		closeAll(files)
+		ipc.CloseFiles(files)
 		return nil, fmt.Errorf("the keeper sent %d descriptors, want the sockets, and perhaps the files of members, gossip keys, timeline, backends and Traefik", len(files))
 	}
 	if state := files[1 : len(files)-want+1]; len(state) > 0 {
@@ -54,7 +54,7 @@ func inheritFiles(m *ipc.ControlStart, files []*os.File) (*inheritedFiles, error
 	}
 	if err != nil {
 		g.close()
-		closeAll(files) // the descriptors that were not used
+		ipc.CloseFiles(files) // the descriptors that were not used
 		return nil, err
 	}
 	return g, nil
@@ -92,15 +92,7 @@ func (g *inheritedFiles) close() {
 			l.Close()
 		}
 	}
-	closeAll(append([]*os.File{g.members, g.keys, g.overrides, g.traefik}, g.timeline...))
-}
-
-func closeAll(files []*os.File) {
-	for _, f := range files {
-		if f != nil {
-			f.Close()
-		}
-	}
+	ipc.CloseFiles(append([]*os.File{g.members, g.keys, g.overrides, g.traefik}, g.timeline...))
 }
 
 // emptied describes the files that have lost their content. The overrides report theirs themselves.

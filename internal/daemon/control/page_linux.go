@@ -22,6 +22,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/internal/admin/web"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/connlimit"
 )
 
@@ -173,7 +174,7 @@ func (p *Process) setMaxConn(ctx context.Context, frontend string, most int) err
 	what := fmt.Sprintf("maxconn %d of frontend %s", most, frontend)
 	_, err := p.audited(ctx, what, "", func() (api.Done, error) {
 		p.pools.setMaxConn(frontend, most)
-		wake(p.listsStale)
+		chans.Wake(p.listsStale)
 		return api.Done{Message: what}, nil
 	})
 	return err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -19,7 +20,7 @@ const refreshInterval = time.Second
 
 // watchCluster turns events of the cluster into whole lists, until ctx ends.
 func (p *Process) watchCluster(ctx context.Context) error {
-	wake(p.announceDue) // on another goroutine, since an unreachable balancer costs seconds
+	chans.Wake(p.announceDue) // on another goroutine, since an unreachable balancer costs seconds
 	p.running.Store(true)
 	if err := p.keeper.Send(&ipc.Ready{}); err != nil {
 		return err
@@ -75,7 +76,7 @@ func (p *Process) fetchLabels(ctx context.Context) error {
 	fetch := func(ctx context.Context, agent string) ([]byte, error) {
 		return fetchLabels(ctx, p.cluster, identity{p.initial.Node, p.signingKey()}, agent)
 	}
-	return p.pools.labels.Run(ctx, fetch, func() { wake(p.listsStale) })
+	return p.pools.labels.Run(ctx, fetch, func() { chans.Wake(p.listsStale) })
 }
 
 // announceSelf announces the address of this balancer's adverts to the cluster, once it is known.

@@ -15,6 +15,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/sys/certchain"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -27,7 +28,7 @@ func (p *Process) prepareReload(m *ipc.Prepare) {
 		return
 	}
 	p.pools.setReload(m)
-	wake(p.listsStale)
+	chans.Wake(p.listsStale)
 	var data []byte
 	if len(m.Control.Templates) > 0 {
 		data = p.dataAfter()
@@ -74,14 +75,14 @@ func (p *Process) commitReload(m *ipc.Commit) {
 		p.log.Error("after a restart, this process may use old gossip keys", "err", err)
 	}
 	p.programs.Commit(next)
-	wake(p.listsStale)
-	wake(p.announceDue)
+	chans.Wake(p.listsStale)
+	chans.Wake(p.announceDue)
 	p.keeper.Send(answer)
 }
 
 func (p *Process) abortReload() {
 	p.pools.setReload(nil)
-	wake(p.listsStale)
+	chans.Wake(p.listsStale)
 	if p.running.Load() {
 		p.programs.Abort()
 	}

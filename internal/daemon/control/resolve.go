@@ -161,11 +161,3 @@ func (r *resolver) resolve(static []settings.Members) (out []settings.Members, m
 	}
 	return out, missing
 }
-
-// wake wakes the goroutine that reads c, now or when it next reads.
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

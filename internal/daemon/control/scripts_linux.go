@@ -7,6 +7,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 const (
@@ -26,7 +27,7 @@ func (p *Process) setBackendForScript(ctx context.Context, o api.BackendCommand)
 	if o.Close {
 		return p.audited(ctx, describeCommand(o)+" "+o.Backend, "", func() (api.Done, error) {
 			p.overrides.CloseHere(pool, b.ID)
-			wake(p.listsStale)
+			chans.Wake(p.listsStale)
 			return api.Done{Message: "on this balancer"}, nil
 		})
 	}

@@ -303,7 +303,7 @@ func read(c *net.UnixConn) (Message, []*os.File, error) {
 			err = io.ErrUnexpectedEOF
 		}
 		if err != nil {
-			closeAll(all)
+			CloseFiles(all)
 			return nil, nil, err
 		}
 	}
@@ -410,7 +410,7 @@ func readFrame(c *net.UnixConn) (Message, []*os.File, error) {
 	}
 	m, err := readRest(c, head, n, len(files))
 	if err != nil {
-		closeAll(files)
+		CloseFiles(files)
 		return nil, nil, err
 	}
 	return m, files, nil
@@ -493,7 +493,7 @@ func parseRights(oob []byte) ([]*os.File, error) {
 		}
 	}
 	if failed != nil {
-		closeAll(files)
+		CloseFiles(files)
 		return nil, failed
 	}
 	return files, nil
@@ -508,7 +508,8 @@ func nameOf(fd int) string {
 	return name
 }
 
-func closeAll(files []*os.File) {
+// CloseFiles closes the files that came with a message, or were meant to go with one. Some may be nil.
+func CloseFiles(files []*os.File) {
 	for _, f := range files {
 		f.Close()
 	}

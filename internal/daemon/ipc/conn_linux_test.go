@@ -145,7 +145,7 @@ func TestAReceivedFileKeepsItsName(t *testing.T) {
 		t.Fatal(err)
 	}
 	files := next(t, got).files
-	defer closeAll(files)
+	defer CloseFiles(files)
 	if name := files[0].Name(); !strings.HasSuffix(name, "/timeline") {
 		t.Errorf("errors would call it %q, want %q", name, f.Name())
 	}

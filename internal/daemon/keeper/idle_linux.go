@@ -9,6 +9,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // A browser keeps its connections, and would wait for proxy.pause_time after a failover. But most of them hold no request.
@@ -58,7 +59,7 @@ func (c *clients) publishIdle(t *publishState, ch *peers.Channel, changes []ipc.
 func (g *group) resetIdleSoon(silent context.Context, node string) {
 	c := g.clients
 	g.node.goBackground(func(life context.Context) {
-		wait(silent, idleAfter)
+		chans.Sleep(silent, idleAfter)
 		idle := c.flows.Idle(node)
 		if len(idle) == 0 || !c.mayTickle(silent) {
 			return
@@ -87,9 +88,9 @@ func (c *clients) resetIdle(life, silent context.Context, node string, idle []ha
 	if _, err = c.tickleWithinBudget(silent, flows, synOnly); silent.Err() != nil {
 		err = nil // the tickles were stopped on purpose
 	}
-	wait(silent, idleAnswerTime)
+	chans.Sleep(silent, idleAnswerTime)
 	err = errors.Join(err, table.Stop())
-	wait(life, lastResetTime)
+	chans.Sleep(life, lastResetTime)
 	answers.Close()
 	reset := answers.Answered()
 	// This host's firewall may drop answers. Those clients still count on their connections, whose packets the table would
@@ -105,15 +106,7 @@ func (c *clients) resetIdle(life, silent context.Context, node string, idle []ha
 	c.mu.Unlock()
 	c.log.Info("reset the idle connections of the silent balancer", "node", node, "reset", len(reset), "of", len(idle))
 	if len(reset) > 0 {
-		wait(life, inFlightTime)
+		chans.Sleep(life, inFlightTime)
 	}
 	return err
-}
-
-// wait returns after d, or when ctx ends.
-func wait(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
@@ -38,7 +39,7 @@ func (p *Process) handleCounts(from *ipc.Conn, m *ipc.Counts) {
 	}
 	if s.control != from {
 		s.control = from
-		wake(s.due)
+		chans.Wake(s.due)
 	}
 }
 

@@ -237,7 +237,7 @@ func TestARetiredProxyIsAdoptedAtItsOwnSocket(t *testing.T) {
 	}
 	defer conn.Close()
 	m, files, err := conn.First(testTimeout)
-	closeAll(files)
+	ipc.CloseFiles(files)
 	if hello, ok := m.(*ipc.Orphan); !ok || len(files) != 0 || hello.Clients.Total != 1 || !hello.Retired {
 		t.Errorf("it says %+v with %d descriptors, %v", m, len(files), err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/proxy/otlp"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/lbcore"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -337,7 +338,7 @@ func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 				p.setPeerViews(m.Pools)
 				continue
 			case *ipc.AwaitIdle:
-				wake(p.idle.asked)
+				chans.Wake(p.idle.asked)
 				continue
 			case *ipc.Recheck:
 				p.recheck(m)
@@ -361,11 +362,11 @@ func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 				p.releaseSockets(false)
 				end = p.endAt(m.Grace, p.inFlight)
 			}
-			closeAll(o.files)
-			wake(p.sharing.due) // the limits may be new, or this proxy about to end
+			ipc.CloseFiles(o.files)
+			chans.Wake(p.sharing.due) // the limits may be new, or this proxy about to end
 		case u := <-p.labelUpdates:
 			p.setLabelled(u)
-			wake(p.sharing.due)
+			chans.Wake(p.sharing.due)
 		case <-warming:
 			if p.reportIfWarm(); p.reload == nil || p.reload.warmSent {
 				warming = nil
@@ -406,7 +407,7 @@ func (p *Process) logTo(files []*os.File) {
 		return
 	}
 	p.core.SetAccessLog(files[0])
-	closeAll(files[1:])
+	ipc.CloseFiles(files[1:])
 }
 
 // drainAfter starts a drain after a time. From then on, connections end with their next responses: those to the given
@@ -418,7 +419,7 @@ func (p *Process) drainAfter(after time.Duration, vips ...netip.Addr) {
 	p.drain = time.AfterFunc(after, func() {
 		p.core.DrainTo(vips...)
 		p.draining.Store(true)
-		wake(p.countNow)
+		chans.Wake(p.countNow)
 	})
 }
 
@@ -447,18 +448,4 @@ func (p *Process) inFlight() int64 { return p.core.Connections().InFlight }
 
 func (p *Process) endAt(grace time.Duration, left func() int64) shutdown {
 	return shutdown{remaining: left, deadline: time.After(grace), poll: time.Tick(pollInterval)}
-}
-
-func closeAll(files []*os.File) {
-	for _, f := range files {
-		f.Close()
-	}
-}
-
-// wake signals a channel of capacity 1 without blocking.
-func wake(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // maxNetworks bounds the networks of backends whose links the keeper watches.
@@ -23,7 +24,7 @@ func (p *Process) recheck(m *ipc.Recheck) {
 	} else {
 		p.core.Recheck()
 	}
-	time.AfterFunc(recheckTime, func() { wake(p.stateNow) })
+	time.AfterFunc(recheckTime, func() { chans.Wake(p.stateNow) })
 }
 
 // warming reports whether backends are about to be listed, or await their first check.

@@ -31,7 +31,7 @@ func (p *Process) prepare(m *ipc.Prepare, files []*os.File) {
 	err := p.tryPrepare(m, files)
 	reply := &ipc.Prepared{ID: m.ID}
 	if err != nil {
-		closeAll(files)
+		ipc.CloseFiles(files)
 		reply.Error = err.Error()
 	}
 	p.sendKeeper(reply)
@@ -202,7 +202,7 @@ func (p *Process) abort() {
 	}
 	p.endReload()
 	for _, files := range r.newSockets {
-		closeAll(files)
+		ipc.CloseFiles(files)
 	}
 	if err := p.setPools(p.start.Pools); err != nil {
 		p.log.Error("the pools of a cancelled reload could not be removed", "err", err)

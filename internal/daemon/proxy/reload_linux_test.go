@@ -195,7 +195,7 @@ func TestSocketsOfAFrontendThatIsLeftOutAreClosed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closeAll(files)
+	defer ipc.CloseFiles(files)
 	hello, ok := m.(*ipc.Orphan)
 	if !ok || len(hello.Start.Frontends) != 0 || len(files) != 2 {
 		t.Errorf("it introduces itself with %T, %d frontends and %d descriptors", m, len(hello.Start.Frontends), len(files))

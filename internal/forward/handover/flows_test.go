@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/forward/segment"
+	"github.com/tandem-lb/tandem/internal/sys/checksum"
 )
 
 func TestAFlowTableIsBounded(t *testing.T) {
@@ -83,7 +83,7 @@ func TestAnACKIsAWholePacket(t *testing.T) {
 		p := toClient(w, bareACK, 0x01020304, 0x05060708)
 		var pseudo, tcp []byte
 		if w.Client.Addr().Is4() {
-			if segment.Checksum(p[:20]) != 0 || int(binary.BigEndian.Uint16(p[2:])) != len(p) {
+			if checksum.Internet(p[:20]) != 0 || int(binary.BigEndian.Uint16(p[2:])) != len(p) {
 				t.Errorf("IPv4 header % x", p[:20])
 			}
 			pseudo, tcp = slices.Clone(p[12:20]), p[20:]
@@ -98,7 +98,7 @@ func TestAnACKIsAWholePacket(t *testing.T) {
 			t.Errorf("addresses % x, want % x", pseudo, ends)
 		}
 		pseudo = append(pseudo, 0, 6, 0, byte(len(tcp)))
-		if sum := segment.Checksum(append(pseudo, tcp...)); sum != 0 {
+		if sum := checksum.Internet(append(pseudo, tcp...)); sum != 0 {
 			t.Errorf("checksum is off by %x", sum)
 		}
 		want := binary.BigEndian.AppendUint16(nil, w.Server.Port())
@@ -107,13 +107,6 @@ func TestAnACKIsAWholePacket(t *testing.T) {
 		if !slices.Equal(tcp[:14], want) {
 			t.Errorf("TCP header % x, want % x", tcp[:14], want)
 		}
-	}
-}
-
-// RFC 1071, section 3, has this example.
-func TestTheChecksumIsTheInternets(t *testing.T) {
-	if got := segment.Checksum([]byte{0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7}); got != ^uint16(0xddf2) {
-		t.Errorf("%x, want %x", got, ^uint16(0xddf2))
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/internal/forward/segment"
+	"github.com/tandem-lb/tandem/internal/sys/checksum"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -224,7 +225,7 @@ func TestLaterFragmentsStayAndAreCounted(t *testing.T) {
 	later4 := segment.Build(netip.AddrPortFrom(bed.client.own[0], 5), web4, segment.ACK, 1, 2)
 	later4[7] = 2 // offset 16
 	later4[10], later4[11] = 0, 0
-	sum := segment.Checksum(later4[:20])
+	sum := checksum.Internet(later4[:20])
 	later4[10], later4[11] = byte(sum>>8), byte(sum)
 	whole6 := segment.Build(netip.AddrPortFrom(bed.client.own[1], 5), web6, segment.ACK, 1, 2)
 	fragment := []byte{unix.IPPROTO_TCP, 0, 0, 16, 0, 0, 0, 1}
@@ -282,15 +283,15 @@ func tooBig(web, client netip.AddrPort, seq uint32, mtu uint16) []byte {
 	src, dst := client.Addr().AsSlice(), web.Addr().AsSlice()
 	if web.Addr().Is4() {
 		icmp := append([]byte{3, 4, 0, 0, 0, 0, byte(mtu >> 8), byte(mtu)}, about...)
-		binary.BigEndian.PutUint16(icmp[2:], segment.Checksum(icmp))
+		binary.BigEndian.PutUint16(icmp[2:], checksum.Internet(icmp))
 		ip := []byte{0x45, 0, 0, byte(20 + len(icmp)), 0, 0, 0, 0, 64, unix.IPPROTO_ICMP, 0, 0}
 		ip = append(append(ip, src...), dst...)
-		binary.BigEndian.PutUint16(ip[10:], segment.Checksum(ip))
+		binary.BigEndian.PutUint16(ip[10:], checksum.Internet(ip))
 		return append(ip, icmp...)
 	}
 	icmp := append([]byte{2, 0, 0, 0, 0, 0, byte(mtu >> 8), byte(mtu)}, about...)
 	pseudo := append(append(append([]byte(nil), src...), dst...), 0, byte(len(icmp)), 0, unix.IPPROTO_ICMPV6)
-	binary.BigEndian.PutUint16(icmp[2:], segment.Checksum(append(pseudo, icmp...)))
+	binary.BigEndian.PutUint16(icmp[2:], checksum.Internet(append(pseudo, icmp...)))
 	ip := []byte{0x60, 0, 0, 0, 0, byte(len(icmp)), unix.IPPROTO_ICMPV6, 64}
 	return append(append(append(ip, src...), dst...), icmp...)
 }

@@ -7,6 +7,8 @@ import (
 	"encoding/binary"
 	"net/netip"
 	"slices"
+
+	"github.com/tandem-lb/tandem/internal/sys/checksum"
 )
 
 // Flags of a TCP header.
@@ -73,7 +75,7 @@ const protocolTCP, protocolUDP = 6, 17
 func address(from, to netip.AddrPort, protocol byte, transport []byte) uint16 {
 	binary.BigEndian.PutUint16(transport, from.Port())
 	binary.BigEndian.PutUint16(transport[2:], to.Port())
-	return Checksum(slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice(), []byte{0, protocol, 0, byte(len(transport))}, transport))
+	return checksum.Internet(from.Addr().AsSlice(), to.Addr().AsSlice(), []byte{0, protocol, 0, byte(len(transport))}, transport)
 }
 
 // ipPacket puts a header without options before a short payload (RFC 791, RFC 8200).
@@ -84,18 +86,6 @@ func ipPacket(from, to netip.Addr, protocol, hopLimit byte, payload []byte) []by
 	}
 	const dontFragment = 0x40
 	ip := slices.Concat([]byte{0x45, 0, 0, Header4 + length, 0, 0, dontFragment, 0, hopLimit, protocol, 0, 0}, src, dst)
-	binary.BigEndian.PutUint16(ip[10:], Checksum(ip))
+	binary.BigEndian.PutUint16(ip[10:], checksum.Internet(ip))
 	return append(ip, payload...)
-}
-
-// Checksum is the Internet checksum (RFC 1071) of an even number of bytes.
-func Checksum(data []byte) uint16 {
-	sum := uint32(0)
-	for i := 0; i+1 < len(data); i += 2 {
-		sum += uint32(data[i])<<8 | uint32(data[i+1])
-	}
-	for sum > 0xffff {
-		sum = sum>>16 + sum&0xffff
-	}
-	return ^uint16(sum)
 }

@@ -80,7 +80,7 @@ var parts = []part{
 	{"internal/daemon/bgp", imports("daemon/ipc config/settings admin/status"), "talks to routers without any right, and knows only which VIPs to announce"},
 	{"internal/daemon/ipc", imports("config/settings admin/status sys/profile"), "messages between a balancer's processes"},
 
-	{"internal/agent", imports("sys/sockdiag sys/program membership vip config config/settings agent/protocol agent/httpprobe agent/syslog discovery/traefik lbcore/check sys/profile"), "runs beside an app; of a balancer's code it needs only the health checks"},
+	{"internal/agent", imports("sys/hostnet sys/sockdiag sys/program membership vip config config/settings agent/protocol agent/httpprobe agent/syslog discovery/traefik lbcore/check sys/profile"), "runs beside an app; of a balancer's code it needs only the health checks"},
 	{"internal/agent/httpprobe", nil, "the client of a rehearsal"},
 	{"internal/agent/syslog", nil, "sends lines to a collector, for agents and for the access log"},
 	{"internal/agent/witness", imports("election"), "only votes: it has no way to command a balancer"},
@@ -119,7 +119,7 @@ var parts = []part{
 	{"internal/tools/demo", imports("lab lbcore tools/color tools/minilb"), "what it prints is observed from outside, never asked of the daemons"},
 	{"internal/tools/display", imports("admin/api admin/timeline admin/diagnose admin/status sys/plural tools/color tools/doctor tools/shortname"), "prints what balancers report, and decides nothing"},
 	{"internal/tools/doctor", imports("sys/hostnet sys/container sys/nft lbcore/check admin/diagnose admin/status"), "examines the machine and its backends; what a balancer reports is left to the diagnosis"},
-	{"internal/tools/doctor/collect", imports("admin/api admin/diagnose admin/status agent config config/settings discovery/traefik tools/doctor lbcore/check"), "keeps the configuration and the agent out of the doctor"},
+	{"internal/tools/doctor/collect", imports("sys/hostnet admin/api admin/diagnose admin/status agent config config/settings discovery/traefik tools/doctor lbcore/check"), "keeps the configuration and the agent out of the doctor"},
 	{"internal/tools/enroll", nil, "hands files to a machine that shows a token, and does not know what they are"},
 	{"internal/tools/importer", imports("election sys/netlist sys/textfile sys/lazyregexp config config/settings lbcore/check lbcore/option lbcore/password lbcore/route sys/iproute"), "writes what config reads, within the same limits"},
 	{"internal/tools/minilb", imports("election lbcore membership vip"), "an example to copy, so it needs only the public packages"},
@@ -133,6 +133,9 @@ var parts = []part{
 	{"internal/sys/container", nil, "a leaf"},
 	{"internal/sys/connlimit", nil, "a leaf"},
 	{"internal/sys/siteid", nil, "a leaf"},
+	{"internal/sys/chans", nil, "a leaf"},
+	{"internal/sys/checksum", nil, "a leaf"},
+	{"internal/sys/phrase", nil, "a leaf"},
 	{"internal/sys/subnets", nil, "a leaf"},
 	{"internal/sys/keytls", nil, "a leaf"},
 	{"internal/sys/lazyregexp", nil, "a leaf"},
@@ -236,7 +239,7 @@ func TestEachArrowIsNeeded(t *testing.T) {
 }
 
 // forAll are the small leaves that every part but election may import.
-var forAll = []string{"internal/sys/backoff", "internal/sys/certchain", "internal/sys/connlimit", "internal/sys/fair", "internal/sys/limits", "internal/sys/logformat", "internal/sys/logqueue", "internal/sys/plural", "internal/sys/reqlog", "internal/sys/siteid", "internal/sys/statefile", "internal/sys/subnets"}
+var forAll = []string{"internal/sys/backoff", "internal/sys/certchain", "internal/sys/chans", "internal/sys/checksum", "internal/sys/connlimit", "internal/sys/fair", "internal/sys/limits", "internal/sys/logformat", "internal/sys/logqueue", "internal/sys/phrase", "internal/sys/plural", "internal/sys/reqlog", "internal/sys/siteid", "internal/sys/statefile", "internal/sys/subnets"}
 
 // allowed tells whether a file of a part may import a package of this module. Any test may import testenv to report
 // what its machine lacks. Tests that need their own network may import the lab, but only from an external test package.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 	"github.com/tandem-lb/tandem/internal/tools/shortname"
@@ -33,7 +34,7 @@ func printCluster(w io.Writer, c status.Cluster) error {
 	t := newTable(w, "BALANCER", "VIP", "STATE", "SINCE", "EPOCH", "FITNESS", "SAFE TO REBOOT", "REPORT")
 	for _, v := range c.Nodes {
 		if v.Status == nil {
-			t.row(v.Node, "", State(t.ink, either(v.Member == status.MemberLeft, "stopped", "unknown")), "", "", "", safe(t.ink, v.Reboot), noReport(v))
+			t.row(v.Node, "", State(t.ink, phrase.Either(v.Member == status.MemberLeft, "stopped", "unknown")), "", "", "", safe(t.ink, v.Reboot), noReport(v))
 			continue
 		}
 		for _, g := range v.Status.Groups {

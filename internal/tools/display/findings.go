@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 	"github.com/tandem-lb/tandem/internal/tools/doctor"
@@ -11,7 +12,7 @@ import (
 
 // HostFindings prints the doctor's findings about a host, on which a balancer may be running.
 func HostFindings(w io.Writer, found []doctor.Finding, running bool) error {
-	fmt.Fprintln(w, either(running, "A balancer runs on this host.", "No balancer runs on this host."))
+	fmt.Fprintln(w, phrase.Either(running, "A balancer runs on this host.", "No balancer runs on this host."))
 	return Findings(w, found)
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // Keys prints which member has which gossip keys, after the files that were added.
@@ -19,7 +20,7 @@ func Keys(w io.Writer, k api.Keys, added []string) error {
 		if len(h.Keys) > 0 {
 			using, others = h.Keys[0], strings.Join(h.Keys[1:], " ")
 		}
-		kept := either(h.Kept, "yes", "no")
+		kept := phrase.Either(h.Kept, "yes", "no")
 		if len(h.Keys) == 0 {
 			kept = ""
 		}

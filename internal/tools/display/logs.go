@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/tools/shortname"
@@ -15,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
+	"golang.org/x/sync/errgroup"
 )
 
 // followInterval is how often logs --follow asks for new lines.
@@ -115,21 +115,20 @@ func (l *Logs) agents(ctx context.Context) ([]string, error) {
 // reports nodes that do not answer itself, so the returned error does not repeat their reasons.
 func (l *Logs) round(ctx context.Context, nodes []string) (lines []LogLine, more bool, err error) {
 	pages, errs := make([]api.LogPage, len(nodes)), make([]error, len(nodes))
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, maxConcurrentQueries)
+	var queries errgroup.Group
+	queries.SetLimit(maxConcurrentQueries)
 	for i, node := range nodes {
 		q, known := l.at[node]
 		if !known {
 			q = l.Query
 			q.Node = node
 		}
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
+		queries.Go(func() error {
 			pages[i], errs[i] = l.Client.Logs(ctx, q)
+			return nil
 		})
 	}
-	wg.Wait()
+	_ = queries.Wait() // the errors are in errs
 	for i, page := range pages {
 		if errs[i] != nil {
 			if errors.Is(errs[i], api.ErrUnreachable) {

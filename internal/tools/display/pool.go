@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 )
@@ -24,7 +25,7 @@ func printPool(w io.Writer, p status.Pool, s *status.Status) error {
 	fmt.Fprintf(w, "\npool %s (%s)%s\n", color.To(w).Bold(p.Name), about, color.To(w).Yellow(exceptional(p)))
 	t := newTable(w, "BACKEND", "ADDRESS", "STATE", "SINCE", "WEIGHT", "REQUESTS", "NOW", "ERRORS", "LAST CHECK")
 	for _, b := range p.Backends {
-		t.row(b.ID, b.Endpoint(), State(t.ink, b.State)+either(b.Backup, ", backup", ""), ago(now, b.Since), weight(b), fmt.Sprint(b.Requests),
+		t.row(b.ID, b.Endpoint(), State(t.ink, b.State)+phrase.Either(b.Backup, ", backup", ""), ago(now, b.Since), weight(b), fmt.Sprint(b.Requests),
 			inFlight(b), counted(t.ink, b.AllErrors(), fmt.Sprint(b.AllErrors())), b.Reason)
 	}
 	for _, b := range downRows(p, s.Outside) {
@@ -63,7 +64,7 @@ func downRows(p status.Pool, outside []status.Outside) (rows []status.Backend) {
 
 // endpoint returns where a backend listens; "" if that is not known.
 func endpoint(b status.Backend) string {
-	return either(b.Addr.IsValid() || b.Socket != "", b.Endpoint(), "")
+	return phrase.Either(b.Addr.IsValid() || b.Socket != "", b.Endpoint(), "")
 }
 
 // exceptional returns what is unusual about a pool.

@@ -14,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 )
@@ -59,7 +60,7 @@ func printStatus(w io.Writer, c status.Cluster, v status.NodeView) error {
 		fmt.Fprintf(w, "%s What follows was true %v ago.\n", ink.Yellow(v.Node+" does not report."), (v.Age + s.KeeperAge).Round(time.Second))
 	}
 	fmt.Fprintf(w, "%s  tandem %s, up %s, adverts every %v %s, gossip %s\n", ink.Bold(s.Node), s.Version, ago(s.At, s.Since), s.AdvertInterval,
-		either(s.Authenticated, "authenticated", "unauthenticated"), either(s.Encrypted, "encrypted", "unencrypted"))
+		phrase.Either(s.Authenticated, "authenticated", "unauthenticated"), phrase.Either(s.Encrypted, "encrypted", "unencrypted"))
 	if len(s.Config.Others) > 0 {
 		fmt.Fprintf(w, ink.Yellow("configuration %s differs from that of %s")+"\n", s.Config.Hash, strings.Join(s.Config.Others, ", "))
 	}
@@ -98,7 +99,7 @@ func printStatus(w io.Writer, c status.Cluster, v status.NodeView) error {
 	}
 	printLabels(w, s.Labels)
 	if r := s.Rehearsal; r != nil {
-		fmt.Fprintf(w, "rehearsed %s ago: %s\n", ago(s.At, r.At), either(r.OK, ink.Green(r.Text), ink.Red(r.Text)))
+		fmt.Fprintf(w, "rehearsed %s ago: %s\n", ago(s.At, r.At), phrase.Either(r.OK, ink.Green(r.Text), ink.Red(r.Text)))
 	}
 	if c := s.Consul; c != nil {
 		fmt.Fprintf(w, "consul: %s, %s\n", plural.Count(c.Answers, "answer"), counted(ink, c.Failures, plural.Count(c.Failures, "failure")))
@@ -114,8 +115,8 @@ func printStatus(w io.Writer, c status.Cluster, v status.NodeView) error {
 		if p.Doing != "" && p.Doing != status.ProxyServing {
 			name = fmt.Sprintf("%s, %s, %s", p.Name, p.Doing, plural.Count(p.Clients, "client"))
 		}
-		t.row(name, fmt.Sprint(p.PID), ago(s.At, p.Since), fmt.Sprint(p.Restarts), either(p.Ready, "yes", ink.Yellow("no")),
-			uid, either(p.NoNewPriv, "yes", ink.Yellow("no")), fmt.Sprintf("%.1f MiB", float64(p.RSSBytes)/(1<<20)), capabilities(p.CapEff))
+		t.row(name, fmt.Sprint(p.PID), ago(s.At, p.Since), fmt.Sprint(p.Restarts), phrase.Either(p.Ready, "yes", ink.Yellow("no")),
+			uid, phrase.Either(p.NoNewPriv, "yes", ink.Yellow("no")), fmt.Sprintf("%.1f MiB", float64(p.RSSBytes)/(1<<20)), capabilities(p.CapEff))
 	}
 	if err := t.flush(); err != nil {
 		return err

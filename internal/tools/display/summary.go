@@ -11,6 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 )
@@ -53,10 +54,10 @@ func printVerdict(w io.Writer, c status.Cluster) {
 	ink := color.To(w)
 	all := append(joinedByRemedy(diagnose.Of(c)), diagnose.Exposure(c)...)
 	if !slices.ContainsFunc(all, func(t diagnose.Trouble) bool { return t.Bad || t.NotServing }) {
-		fmt.Fprintf(w, "%s no trouble%s.\n", ink.Green("OK:"), either(len(all) > 0, ", but "+plural.Count(len(all), "note"), ""))
+		fmt.Fprintf(w, "%s no trouble%s.\n", ink.Green("OK:"), phrase.Either(len(all) > 0, ", but "+plural.Count(len(all), "note"), ""))
 	}
 	for _, t := range all[:min(len(all), summaryTroubles)] {
-		fmt.Fprintln(w, either(t.Bad, ink.Red("trouble: "), ink.Yellow("note: "))+t.What)
+		fmt.Fprintln(w, phrase.Either(t.Bad, ink.Red("trouble: "), ink.Yellow("note: "))+t.What)
 		fmt.Fprintln(w, "  Next: "+t.Do)
 	}
 	if more := len(all) - summaryTroubles; more > 0 {
@@ -116,7 +117,7 @@ func printBalancers(w io.Writer, c status.Cluster, width int) error {
 	t.width = width
 	for _, v := range c.Nodes {
 		if v.Status == nil || len(v.Status.Groups) == 0 {
-			state := either(v.Fresh(), "up", either(v.Member == status.MemberLeft, "stopped", "unknown"))
+			state := phrase.Either(v.Fresh(), "up", phrase.Either(v.Member == status.MemberLeft, "stopped", "unknown"))
 			t.row(v.Node, "", State(t.ink, state), "", safe(t.ink, v.Reboot))
 			continue
 		}
@@ -125,7 +126,7 @@ func printBalancers(w io.Writer, c status.Cluster, width int) error {
 			if len(g.VIPs) > 1 {
 				vips += fmt.Sprintf(" and %d more", len(g.VIPs)-1)
 			}
-			t.row(v.Node, vips, State(t.ink, diagnose.State(c, v, g)), either(v.Fresh(), ago(v.Status.At, g.Since), ""), safe(t.ink, v.Reboot))
+			t.row(v.Node, vips, State(t.ink, diagnose.State(c, v, g)), phrase.Either(v.Fresh(), ago(v.Status.At, g.Since), ""), safe(t.ink, v.Reboot))
 		}
 	}
 	return t.flush()

@@ -12,6 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
@@ -75,7 +76,7 @@ func Timeline(ctx context.Context, w io.Writer, c *api.Client, q api.TimelineQue
 func answering(t status.Timeline) string {
 	var words []string
 	for _, n := range t.Nodes {
-		words = append(words, n.Node, either(n.Error == "", "answers", "does not"))
+		words = append(words, n.Node, phrase.Either(n.Error == "", "answers", "does not"))
 	}
 	return strings.Join(words, " ")
 }
@@ -108,11 +109,13 @@ func clockOf(offset, exact time.Duration) string {
 	if offset.Abs() <= exact {
 		return fmt.Sprintf("the clocks agree within %v", short(exact))
 	}
-	return fmt.Sprintf("its clock is %v %s (±%v)", short(offset.Abs()), either(offset > 0, "ahead", "behind"), short(exact))
+	return fmt.Sprintf("its clock is %v %s (±%v)", short(offset.Abs()), phrase.Either(offset > 0, "ahead", "behind"), short(exact))
 }
 
 // forGroup names a group, unless the configuration has given it no name.
-func forGroup(name string) string { return either(name == status.DefaultGroup, "", " for "+name) }
+func forGroup(name string) string {
+	return phrase.Either(name == status.DefaultGroup, "", " for "+name)
+}
 
 // entryLine returns one entry as a line for people.
 func entryLine(ink color.Ink, e status.Entry) string {

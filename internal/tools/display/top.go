@@ -12,6 +12,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 	"golang.org/x/term"
 )
@@ -51,7 +52,7 @@ func (t *Top) fetch(ctx context.Context) (status.Cluster, error) {
 func (t *Top) print(ctx context.Context, asJSON bool) error {
 	var m topModel
 	for n := 0; t.Times == 0 || n < t.Times; n++ {
-		if n > 0 && !pause(ctx, t.Interval) {
+		if n > 0 && !chans.Sleep(ctx, t.Interval) {
 			return nil
 		}
 		c, err := t.fetch(ctx)
@@ -74,16 +75,6 @@ func (t *Top) print(ctx context.Context, asJSON bool) error {
 		}
 	}
 	return nil
-}
-
-// pause waits for d. It returns false if ctx ends.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }
 
 // The terminal's sequences that are needed: to use a separate screen without a cursor, and to write over a line.

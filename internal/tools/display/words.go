@@ -32,13 +32,6 @@ func JSON(w io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
-func either(is bool, yes, no string) string {
-	if is {
-		return yes
-	}
-	return no
-}
-
 func addrs(list []netip.Addr) string {
 	words := make([]string, len(list))
 	for i, a := range list {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -521,7 +522,7 @@ func (s sample) test(p string) (t textTest, ok bool) {
 	if literal, begins := strings.CutPrefix(p, "^"); s.how == "reg" && begins { // it may still be plain text
 		whole := strings.HasSuffix(literal, "$")
 		if literal = strings.TrimSuffix(literal, "$"); literal != "" && regexp.QuoteMeta(literal) == literal {
-			p, s.how = literal, choose(whole, "str", "beg")
+			p, s.how = literal, phrase.Either(whole, "str", "beg")
 		}
 	}
 	if host && s.how != "reg" { // rules compare hosts in lower case
@@ -609,12 +610,12 @@ func (s sample) fields() (all []match, ok bool) {
 }
 
 // folded makes an expression ignore case, if fold is set.
-func folded(expr string, fold bool) string { return choose(fold, "(?i:"+expr+")", expr) }
+func folded(expr string, fold bool) string { return phrase.Either(fold, "(?i:"+expr+")", expr) }
 
 // inList returns an expression for a list of values, each of which begins with begin. It matches if one value passes
 // the test. fold is for the value alone: the name in begin is always compared with case.
 func inList(t textTest, fold bool, separators, begin string) (string, bool) {
-	one, not := choose(len(separators) == 1, separators, "["+separators+"]"), "[^"+separators+"]"
+	one, not := phrase.Either(len(separators) == 1, separators, "["+separators+"]"), "[^"+separators+"]"
 	first, last := "(^|"+one+`)[ \t]*`+begin, `[ \t]*($|`+one+")"
 	text := folded(regexp.QuoteMeta(t.text), fold)
 	switch possible := !strings.ContainsAny(t.text, separators); t.kind {
@@ -623,7 +624,7 @@ func inList(t textTest, fold bool, separators, begin string) (string, bool) {
 	case textBegins:
 		return first + text, possible
 	case textEnds:
-		return choose(begin == "", "", first+not+"*") + text + last, possible
+		return phrase.Either(begin == "", "", first+not+"*") + text + last, possible
 	}
 	re, err := syntax.Parse(folded(t.text, fold), syntax.Perl)
 	if err != nil {

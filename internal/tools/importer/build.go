@@ -14,6 +14,7 @@ import (
 
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/sys/textfile"
 )
 
@@ -392,7 +393,7 @@ func (b *builder) removeCause(e *config.Error, at map[int]origin) bool {
 			l.apart = true // the next error will then name the item
 			return true
 		}
-		b.record(l.items[o.item].from, Left, choose(l.key == "deny" || strings.HasSuffix(l.key, "_files"), letsIn, "")+e.Msg)
+		b.record(l.items[o.item].from, Left, phrase.Either(l.key == "deny" || strings.HasSuffix(l.key, "_files"), letsIn, "")+e.Msg)
 		l.items = slices.Delete(l.items, o.item, o.item+1)
 		return true
 	}
@@ -442,7 +443,7 @@ func (b *builder) drop(blk *block, why string) {
 				b.skipLine(l, why)
 			}
 		}
-		b.record(x.from, Left, choose(x.protects(), letsIn, "")+why)
+		b.record(x.from, Left, phrase.Either(x.protects(), letsIn, "")+why)
 	}
 	b.blocks = slices.Delete(b.blocks, from, to)
 }

@@ -1,6 +1,10 @@
 package importer
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
+)
 
 // Outside HTTP, Tandem's defaults keep all sessions at one server. This file writes out what the old tools do instead.
 
@@ -38,5 +42,5 @@ func setSorryFailback(sorry, vs *statement, pool *block) {
 		return
 	}
 	keepsSessions := vs.child("sorry_server_inhibit") != nil || find([]*statement{servers[0], vs}, "inhibit_on_failure") != nil
-	pool.setRequired("failback", quote(choose(keepsSessions, "new", "all")), sorry.position)
+	pool.setRequired("failback", quote(phrase.Either(keepsSessions, "new", "all")), sorry.position)
 }

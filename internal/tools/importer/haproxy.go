@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // proxy is a frontend, backend or listen section during the import.
@@ -120,7 +122,7 @@ func (b *builder) skipSection(sec *section, why string) {
 
 // skipDirective reports a line as left out, and whether it used to refuse something.
 func (b *builder) skipDirective(d directive, l loss, why string) {
-	b.leaveOut(d.position, l, choose(refuses(d.words), letsIn, "")+why)
+	b.leaveOut(d.position, l, phrase.Either(refuses(d.words), letsIn, "")+why)
 }
 
 // oldRefusals are the lines before HAProxy 2.1 that refuse requests, or answers, by an expression for a header line.
@@ -262,7 +264,7 @@ func (b *builder) global(d directive) {
 		n, _ := strconv.Atoi(d.words[1]) // too many digits give the largest number
 		fields := clampNumber("frontend.max_header_fields", n)
 		b.maxFields = line{key: "max_header_fields", value: strconv.Itoa(fields), from: d.position}
-		b.record(d.position, choose(n == fields, Taken, Changed), "frontend.max_header_fields = "+b.maxFields.value)
+		b.record(d.position, phrase.Either(n == fields, Taken, Changed), "frontend.max_header_fields = "+b.maxFields.value)
 	case d.words[0] == "tune.bufsize" && len(d.words) == 2:
 		n, err := strconv.Atoi(d.words[1])
 		if err != nil {
@@ -271,13 +273,13 @@ func (b *builder) global(d directive) {
 		}
 		size := clampNumber("frontend.max_header_bytes", n)
 		b.bufsize = line{key: "max_header_bytes", value: strconv.Itoa(size), from: d.position}
-		b.record(d.position, choose(n > size, Changed, Taken), "frontend.max_header_bytes"+choose(n > size, ", which is at most "+b.bufsize.value, ""))
+		b.record(d.position, phrase.Either(n > size, Changed, Taken), "frontend.max_header_bytes"+phrase.Either(n > size, ", which is at most "+b.bufsize.value, ""))
 	case strings.HasPrefix(d.words[0], "tune.") && unneededGlobals[d.words[0]] == "":
 		b.record(d.position, Left, "it tunes HAProxy's memory and buffers")
 	case strings.HasPrefix(d.words[0], "lua-"):
 		b.record(d.position, Left, "there is no Lua: what its scripts do is missing")
 	case unneededGlobals[d.words[0]] != "":
-		b.record(d.position, choose(strings.HasSuffix(d.words[0], "env"), Taken, Left), unneededGlobals[d.words[0]])
+		b.record(d.position, phrase.Either(strings.HasSuffix(d.words[0], "env"), Taken, Left), unneededGlobals[d.words[0]])
 	default:
 		b.record(d.position, Left, "not understood, or not needed")
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // statusPort is the default port of Tandem's status page.
@@ -303,7 +305,7 @@ func (b *builder) bindTLS(p *proxy, f *block, d directive) {
 	if protocols == "" && !tcp {
 		record("clients may use HTTP/2, too")
 	}
-	record(choose(newest, "only TLS 1.3 is accepted", "TLS 1.2 and 1.3 are supported") + "; other options of TLS are in [frontend.tls]")
+	record(phrase.Either(newest, "only TLS 1.3 is accepted", "TLS 1.2 and 1.3 are supported") + "; other options of TLS are in [frontend.tls]")
 	b.record(d.position, became, note)
 }
 
@@ -451,7 +453,7 @@ func listenOf(addr string) (at netip.AddrPort, ok bool) {
 		return netip.AddrPortFrom(everything, uint16(port)), true
 	}
 	if strings.EqualFold(host, "localhost") {
-		host = choose(everything.Is4(), "127.0.0.1", "::1")
+		host = phrase.Either(everything.Is4(), "127.0.0.1", "::1")
 	}
 	ip, err := netip.ParseAddr(host)
 	return netip.AddrPortFrom(ip, uint16(port)), err == nil

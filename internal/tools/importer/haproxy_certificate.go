@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // certified says whether the clients of a bind have shown a certificate.
@@ -46,9 +47,9 @@ var certificateValue = lazyregexp.New(`%\[(?:ssl_c_[si]_dn(?:\([^()]*\))?|ssl_c_
 
 // certificateConstants fills in what is known about the certificates of all clients of a bind.
 func (r reader) certificateConstants(value string) string {
-	value = strings.ReplaceAll(value, "%[ssl_c_verify]", choose(r.tls, "0", ""))
+	value = strings.ReplaceAll(value, "%[ssl_c_verify]", phrase.Either(r.tls, "0", ""))
 	if r.certified != unknown && r.tls {
-		value = strings.ReplaceAll(value, "%[ssl_c_used]", choose(r.certified == yes, "1", "0"))
+		value = strings.ReplaceAll(value, "%[ssl_c_used]", phrase.Either(r.certified == yes, "1", "0"))
 	}
 	if r.certified == no {
 		return certificateValue().ReplaceAllString(value, "")

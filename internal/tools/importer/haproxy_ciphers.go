@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/sys/logformat"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // suitesOf evaluates a cipher list of OpenSSL for some suites of TLS 1.2. only says that the list names nothing else.
@@ -74,7 +75,7 @@ func groupsOf(s *tls.CipherSuite) []string {
 		}
 	}
 	if s.SupportedVersions[0] < tls.VersionTLS12 { // the version that brought the suite
-		groups += choose(strings.HasPrefix(s.Name, "TLS_RSA_"), " SSLv3", " TLSv1 TLSv1.0")
+		groups += phrase.Either(strings.HasPrefix(s.Name, "TLS_RSA_"), " SSLv3", " TLSv1 TLSv1.0")
 	}
 	return strings.Fields(groups)
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // clientHeader is the header from which a section takes the client's address, for requests from some networks.
@@ -45,7 +46,7 @@ func (b *builder) findClientHeader(p *proxy) {
 	for n, o := range slices.Backward(p.body) {
 		_, early := c.early.results[o.position]
 		if early {
-			b.amend(o.position, choose(refuses(o.words), Changed, Taken), choose(refuses(o.words), connectFromNote, ""))
+			b.amend(o.position, phrase.Either(refuses(o.words), Changed, Taken), phrase.Either(refuses(o.words), connectFromNote, ""))
 		}
 		if n == i || early && o.words[0] != "acl" {
 			p.removeLine(n)
@@ -61,7 +62,7 @@ func (b *builder) findClientHeader(p *proxy) {
 	}
 	p.client = &c
 	b.takeACLs(acls)
-	b.amend(d.position, choose(strings.Contains(note, ";"), Changed, Taken), note)
+	b.amend(d.position, phrase.Either(strings.Contains(note, ";"), Changed, Taken), note)
 }
 
 const connectFromNote = "frontend.connect_from; a refused client gets 403, or a reset if it speaks TLS"

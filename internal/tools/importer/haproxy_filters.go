@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -137,7 +138,7 @@ func (b *builder) emitFilters(f *block, p *proxy, all []*filter) {
 	}
 	for i, x := range all {
 		if i >= route.MaxFilters {
-			b.amend(x.from, Left, choose(x.refuses(), letsIn, "")+errManyFilters.Error())
+			b.amend(x.from, Left, phrase.Either(x.refuses(), letsIn, "")+errManyFilters.Error())
 			continue
 		}
 		if x.responses && answers && !x.has("pools") { // HAProxy does not change its own responses

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 	"github.com/tandem-lb/tandem/internal/sys/logformat"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -147,7 +148,7 @@ func (b *builder) planStep(plan *headerPlan, s *headerStep) {
 	}
 	plan.taken[s.from] = true
 	b.takeACLs(s.acls)
-	b.amend(s.from, choose(s.note == "", Taken, Changed), "frontend.filter with "+s.key+s.note)
+	b.amend(s.from, phrase.Either(s.note == "", Taken, Changed), "frontend.filter with "+s.key+s.note)
 }
 
 // headerStep reads a line about a header. It returns nil for any other line, and for one that has no effect here.
@@ -185,7 +186,7 @@ func (r reader) headerStep(d directive, backend *proxy) (*headerStep, error) {
 	}
 	if e.describesClient() { // what Tandem sends anyway needs a filter only after an earlier one
 		s.needed, s.forwarded = !sent || !known || r.keepsForwarded(e), false
-		s.note = choose(e.how == "add", "; it replaces any other "+e.name, "")
+		s.note = phrase.Either(e.how == "add", "; it replaces any other "+e.name, "")
 	}
 	var onResponse responseCondition
 	if e.response && len(cond) > 0 {
@@ -213,7 +214,7 @@ func (r reader) headerStep(d directive, backend *proxy) (*headerStep, error) {
 
 // effect sets the key and the item of a step.
 func (s *headerStep) effect(r reader, d directive, backend *proxy) error {
-	what := choose(s.response, "_response_headers", "_request_headers")
+	what := phrase.Either(s.response, "_response_headers", "_request_headers")
 	text, plain := plainFormat(s.value, r.front.from.name)
 	if backend != nil {
 		text = strings.ReplaceAll(text, backendName, backend.from.name)
@@ -247,7 +248,7 @@ func (s *headerStep) effect(r reader, d directive, backend *proxy) error {
 		}
 		s.forwarded = !s.response && !s.needed && (sourceFetches[s.value] || hostFetches().MatchString(s.value))
 		s.key, s.item, s.needed = "format"+what, s.name+": "+s.value, !s.forwarded && (s.needed || !isPlain(s.value))
-		s.note = choose(s.how == "add", "; it replaces a client's own "+s.name, "")
+		s.note = phrase.Either(s.how == "add", "; it replaces a client's own "+s.name, "")
 		if format, _ := logformat.Parse(s.value, logformat.InRequest); format.HasIdentity() && r.certified != yes {
 			s.note += "; without a certificate, there is no such header"
 		}
@@ -285,7 +286,7 @@ func (r reader) constants(value string) string {
 		return value
 	}
 	value = strings.ReplaceAll(value, "%{+Q}[", "%[") // HAProxy 2.6 puts no quotes around a sample in a header
-	return strings.NewReplacer("%[ssl_fc]", choose(r.tls, "1", "0"), "%[ssl_fc,iif(https,http)]", choose(r.tls, "https", "http"), "%[dst_port]", r.port).Replace(r.certificateConstants(value))
+	return strings.NewReplacer("%[ssl_fc]", phrase.Either(r.tls, "1", "0"), "%[ssl_fc,iif(https,http)]", phrase.Either(r.tls, "https", "http"), "%[dst_port]", r.port).Replace(r.certificateConstants(value))
 }
 
 // computable says why Tandem would not compute a value as HAProxy does.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -150,7 +151,7 @@ func (b *builder) setForwardedHeader(f *block, key string, e edit, shared bool) 
 		return b.remove(e, "a frontend has one "+key+", which is "+is)
 	default:
 		f.set(key, quote(e.name), e.from)
-		b.recordWorst(e.from, choose(shared, Changed, Taken), "frontend."+key+choose(shared, ", for all pools of that frontend", ""))
+		b.recordWorst(e.from, phrase.Either(shared, Changed, Taken), "frontend."+key+phrase.Either(shared, ", for all pools of that frontend", ""))
 	}
 	return nil
 }
@@ -266,7 +267,7 @@ func (p *proxy) namesNoID() bool {
 
 // alwaysSent recognises headers that Tandem adds to every request.
 func alwaysSent(e edit, read reader) (note string, is bool) {
-	scheme := choose(read.tls, "https", "http")
+	scheme := phrase.Either(read.tls, "https", "http")
 	switch name := strings.ToLower(e.name); {
 	case !e.response && e.how == "del" && name == "proxy":
 		return "it is always removed", true
@@ -327,7 +328,7 @@ func (h headers) of(b *builder, pool string) (out []keyed) {
 
 // netEdits computes the final effect of several edits, since the settings of a rule have no order.
 func netEdits(edits []edit, response bool) (out []keyed) {
-	what := choose(response, "response_headers", "request_headers")
+	what := phrase.Either(response, "response_headers", "request_headers")
 	for i, e := range edits {
 		same := func(o edit) bool { return o.response == response && strings.EqualFold(o.name, e.name) }
 		if e.response != response || slices.IndexFunc(edits, same) != i {
@@ -351,7 +352,7 @@ func netEdits(edits []edit, response bool) (out []keyed) {
 			out = append(out, keyed{"remove_" + what, e.name, e.from})
 		}
 		for n, v := range values {
-			how := choose(replaces && n == 0, "set_", "add_")
+			how := phrase.Either(replaces && n == 0, "set_", "add_")
 			out = append(out, keyed{how + what, v.name + ": " + v.value, v.from})
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // coversName reports whether s stands for all names that n stands for. Each is a name, or "**" and a suffix.
@@ -79,7 +81,7 @@ func (b *builder) byHello(p *proxy, f *block, read reader, pool string) bool {
 		}
 		r.routeExcepted(f, pool, f.from)
 	}
-	secure, plain := cmp.Or(r.tls, pool), cmp.Or(r.plain, choose(rejects, "", pool))
+	secure, plain := cmp.Or(r.tls, pool), cmp.Or(r.plain, phrase.Either(rejects, "", pool))
 	if secure == "" {
 		secure = nowhere()
 	}

@@ -3,6 +3,8 @@ package importer
 import (
 	"strconv"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // conditions are the open blocks of .if, .elif, .else and .endif (configuration.txt, 2.4).
@@ -49,10 +51,10 @@ func (c conditions) unclear() bool {
 // doubtfulLine is the reason for leaving out the lines of such a block. The line with the condition reports the loss.
 const doubtfulLine = "the enclosing condition may hold where HAProxy runs"
 
-func (c conditions) became() string { return choose(c.unclear(), needless, Taken) }
+func (c conditions) became() string { return phrase.Either(c.unclear(), needless, Taken) }
 
 func (c conditions) note() string {
-	return choose(c.unclear(), doubtfulLine, "the enclosing condition is false")
+	return phrase.Either(c.unclear(), doubtfulLine, "the enclosing condition is false")
 }
 
 // line reads a line that begins with a dot.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // limits contains the limits of one bind for its clients' sources that have a key.
@@ -282,12 +283,12 @@ func (b *builder) refusal(p *proxy, x *ruleList, d directive, cond []string, l *
 		l.deny(clients, d.position)
 		if mayOverlap {
 			note := "frontend.deny, which also refuses a client that an earlier line accepts"
-			l.results[d.position] = lineResult{Changed, note + choose(overlaps, "; "+acceptedAndDenied, "; none is in both lists now")}
+			l.results[d.position] = lineResult{Changed, note + phrase.Either(overlaps, "; "+acceptedAndDenied, "; none is in both lists now")}
 		}
 		l.take(acls)
 	}
 	if v := l.results[d.position]; !p.tcp && strings.HasPrefix(v.note, "frontend.") && x.http == x.tls { // without TLS, Tandem answers 403; with TLS, it resets the connection
-		l.results[d.position] = lineResult{Changed, v.note + choose(x.tls, resetNote, notClosedNote)}
+		l.results[d.position] = lineResult{Changed, v.note + phrase.Either(x.tls, resetNote, notClosedNote)}
 	}
 }
 
@@ -415,7 +416,7 @@ func (p *proxy) sources(cond []string, raw bool) (clients sourceSet, negated boo
 // counted takes over a limit for a counter of a stick table.
 func (b *builder) counted(p *proxy, c condition, d directive, l *limits) {
 	table, track, per := b.stickTable(p, c)
-	key := choose(c.counter == "conn_cur", "source_maxconn", "source_rate")
+	key := phrase.Either(c.counter == "conn_cur", "source_maxconn", "source_rate")
 	now := sourceLimit{c.most, per, d.position}
 	was, again := l.bounds[key]
 	rate := c.counter == "http_req_rate" && !p.tcp || c.counter == "conn_rate" && p.tcp

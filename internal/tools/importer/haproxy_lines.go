@@ -10,6 +10,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/lbcore/option"
 )
 
@@ -233,13 +234,13 @@ func (b *builder) proxyLine(p *proxy, d directive) (became, note string) {
 		return Taken, unreachableNote
 	}
 	if httpOnly(w[0]) && b.upgradesSome(p) {
-		return Left, choose(refuses(w), letsIn, "") + "HAProxy applies it for backends of mode http: give those a frontend of that mode"
+		return Left, phrase.Either(refuses(w), letsIn, "") + "HAProxy applies it for backends of mode http: give those a frontend of that mode"
 	}
 	if p.tcp && httpOnly(w[0]) {
 		return Taken, ignoredInTCP
 	}
 	if slices.Contains(oldRefusals, w[0]) {
-		return Left, letsIn + choose(strings.HasPrefix(w[0], "rsp"), "rules cannot match responses", "write a rule with header_regex and a status")
+		return Left, letsIn + phrase.Either(strings.HasPrefix(w[0], "rsp"), "rules cannot match responses", "write a rule with header_regex and a status")
 	}
 	switch w[0] {
 	case "mode", "default_backend":
@@ -270,7 +271,7 @@ func (b *builder) proxyLine(p *proxy, d directive) (became, note string) {
 		}
 		return Left, "Tandem has no equivalent"
 	case "http-reuse":
-		return choose(arg(1) == "never", Left, Taken), "connections to backends are reused"
+		return phrase.Either(arg(1) == "never", Left, Taken), "connections to backends are reused"
 	case "use-server", "compression", "filter":
 		return Left, "Tandem has no equivalent"
 	case "cookie", "appsession": // older than stick tables
@@ -294,7 +295,7 @@ func (b *builder) proxyLine(p *proxy, d directive) (became, note string) {
 	case "retries":
 		if n, err := strconv.Atoi(arg(1)); err == nil && p.pool != nil {
 			p.pool.set("retries", strconv.Itoa(min(n, 10)), d.position)
-			return choose(n > 10, Changed, Taken), choose(n > 10, "it is reduced to 10, the maximum", "")
+			return phrase.Either(n > 10, Changed, Taken), phrase.Either(n > 10, "it is reduced to 10, the maximum", "")
 		}
 		return needless, "no section with servers uses it"
 	case "option":
@@ -370,7 +371,7 @@ func (b *builder) cookie(p *proxy, d directive) (became, note string) {
 		name = b.stickyCookie(p, name, d.position)
 	}
 	p.pool.set("sticky.same_site", quote("unset"), d.position)
-	p.pool.set("sticky.secure", quote(choose(slices.Contains(d.words[2:], "secure"), "always", "never")), d.position)
+	p.pool.set("sticky.secure", quote(phrase.Either(slices.Contains(d.words[2:], "secure"), "always", "never")), d.position)
 	if !slices.Contains(d.words[2:], "httponly") {
 		p.pool.set("sticky.http_only", "false", d.position)
 	}
@@ -420,7 +421,7 @@ func (b *builder) cookie(p *proxy, d directive) (became, note string) {
 	if len(missing) > 0 {
 		note += "; there is no " + strings.Join(missing, ", no ")
 	}
-	return choose(all && !strings.Contains(note, ";"), Taken, Changed), note
+	return phrase.Either(all && !strings.Contains(note, ";"), Taken, Changed), note
 }
 
 // allHaveCookieValues reports whether each server has a value for the cookie that a backend can have.
@@ -504,7 +505,7 @@ func (p *proxy) balance(d directive, how string) (string, string) {
 		return Changed, `policy = "hash", as stick asks for`
 	}
 	if name, _, _ := strings.Cut(how, "("); slices.Contains([]string{"roundrobin", "static-rr", "leastconn", "first", "random"}, name) {
-		p.pool.set("policy", quote(choose(name == "static-rr", "roundrobin", name)), d.position)
+		p.pool.set("policy", quote(phrase.Either(name == "static-rr", "roundrobin", name)), d.position)
 		return Taken, "policy"
 	}
 	hash := func(on, note string) (string, string) {
@@ -521,11 +522,11 @@ func (p *proxy) balance(d directive, how string) (string, string) {
 		if slices.Contains(d.words, "depth") || slices.Contains(d.words, "len") { // used for apps that put their sessions into the path
 			return hash("", "; it hashes the client's address instead of a part of the path, so that related requests stay together")
 		}
-		return hash("path", choose(slices.Contains(d.words, "whole"), "; the query does not count", ": keys keep their backends when others come and go"))
+		return hash("path", phrase.Either(slices.Contains(d.words, "whole"), "; the query does not count", ": keys keep their backends when others come and go"))
 	}
 	if name, ok := strings.CutPrefix(how, "hdr("); ok {
 		name, _, _ = strings.Cut(name, ")")
-		became, note := hash("header:"+name, "; requests without the header go to a random server"+choose(slices.Contains(d.words, "use_domain_only"), "; the whole value counts", ""))
+		became, note := hash("header:"+name, "; requests without the header go to a random server"+phrase.Either(slices.Contains(d.words, "use_domain_only"), "; the whole value counts", ""))
 		p.pool.set("hash_fallback", quote("random"), d.position)
 		return became, note
 	}
@@ -572,7 +573,7 @@ func (p *proxy) forwardFor(d directive) (string, string) {
 	if slices.Contains(d.words, "header") {
 		return Taken, "frontend.client_address_header"
 	}
-	return choose(len(d.words) == 2, Taken, Changed), "X-Forwarded-For is always sent"
+	return phrase.Either(len(d.words) == 2, Taken, Changed), "X-Forwarded-For is always sent"
 }
 
 // requestID returns the header that tells backends an ID for each request; "" if there is none.
@@ -636,7 +637,7 @@ func (b *builder) compress(p *proxy, f *block, pool string) (offload bool) {
 					t.append("algorithms", quote(v), d.position)
 				}
 			}
-			b.recordWorst(d.position, choose(t.has("algorithms"), choose(len(values) == 1, Taken, Changed), Left), "frontend.compression, with gzip alone")
+			b.recordWorst(d.position, phrase.Either(t.has("algorithms"), phrase.Either(len(values) == 1, Taken, Changed), Left), "frontend.compression, with gzip alone")
 		case "type", "type-res":
 			for _, v := range values {
 				if strings.HasSuffix(v, "/") {

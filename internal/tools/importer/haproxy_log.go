@@ -11,6 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 	"github.com/tandem-lb/tandem/internal/sys/logformat"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // accessLog is where the frontends log their requests. Tandem has one log for all of them.
@@ -110,7 +111,7 @@ func (b *builder) logTarget(p *proxy, d directive) (t logTarget, ok bool) {
 	if options["sample"] != "" {
 		differs = append(differs, "all of them (see access_log.sample)")
 	}
-	note := choose(to == "stdout", "access_log.file", "access_log.syslog") + " gets the lines of requests"
+	note := phrase.Either(to == "stdout", "access_log.file", "access_log.syslog") + " gets the lines of requests"
 	b.amend(d.position, Changed, strings.Join(append([]string{note}, differs...), ", ")+"; "+ownMessages)
 	return logTarget{to, d.position}, true
 }
@@ -135,7 +136,7 @@ func (b *builder) logAddress(addr string) string {
 	if !has {
 		host = rest
 	}
-	return choose(strings.HasPrefix(family, "tcp"), "tcp://", "udp://") + net.JoinHostPort(cmp.Or(host, "127.0.0.1"), cmp.Or(port, "514"))
+	return phrase.Either(strings.HasPrefix(family, "tcp"), "tcp://", "udp://") + net.JoinHostPort(cmp.Or(host, "127.0.0.1"), cmp.Or(port, "514"))
 }
 
 // logTag returns the program's name in a section's messages. Rules of rsyslog and fail2ban look for it.
@@ -145,7 +146,7 @@ func (b *builder) logTag(p *proxy) string {
 		return "haproxy"
 	}
 	tag := fmt.Sprintf("%.32s", label(d.words[1]))
-	b.amend(d.position, choose(tag == d.words[1], Taken, Changed), "tag="+tag+" in access_log.syslog")
+	b.amend(d.position, phrase.Either(tag == d.words[1], Taken, Changed), "tag="+tag+" in access_log.syslog")
 	return tag
 }
 
@@ -159,21 +160,21 @@ func (b *builder) logRequests(f *block, p *proxy) {
 		f.set("access_log", "false", p.from.position)
 		return
 	}
-	format, from, given := choose(p.tcp, "tcplog", "httplog"), l.of[p][0].from, false
+	format, from, given := phrase.Either(p.tcp, "tcplog", "httplog"), l.of[p][0].from, false
 	var differs []string
 	for _, d := range p.body {
 		switch w := d.words; {
 		case w[0] == "log-format" && len(w) > 1:
 			format, from, given, differs = w[1], d.position, true, nil
 		case w[0] == "option" && len(w) > 1 && (w[1] == "httplog" || w[1] == "httpslog" || w[1] == "tcplog"):
-			format, from, given, differs = choose(p.tcp || w[1] == "tcplog", "tcplog", "httplog"), d.position, true, nil
+			format, from, given, differs = phrase.Either(p.tcp || w[1] == "tcplog", "tcplog", "httplog"), d.position, true, nil
 			if len(w) > 2 || w[1] == "httpslog" {
 				differs = []string{"the line is that of option " + format}
 			}
 		case len(w) == 2 && w[0] == "option" && logOptions[w[1]] != "":
 			b.amend(d.position, Changed, logOptions[w[1]])
 		case len(w) == 2 && w[0] == "option" && w[1] == "dontlog-normal":
-			b.amend(d.position, Changed, choose(l.quiet, "access_log.sample: one in a million successful requests is logged, and each with a status from 400", "all requests are logged, since other frontends share the log"))
+			b.amend(d.position, Changed, phrase.Either(l.quiet, "access_log.sample: one in a million successful requests is logged, and each with a status from 400", "all requests are logged, since other frontends share the log"))
 		}
 	}
 	captures := p.captures()
@@ -189,7 +190,7 @@ func (b *builder) logRequests(f *block, p *proxy) {
 	}
 	f.set("log_format", quote(format), from)
 	if given {
-		b.amend(from, choose(len(differs) > 0, Changed, Taken), strings.Join(append([]string{"frontend.log_format"}, differs...), "; "))
+		b.amend(from, phrase.Either(len(differs) > 0, Changed, Taken), strings.Join(append([]string{"frontend.log_format"}, differs...), "; "))
 	} else {
 		b.noteLog(from, "a request gets the line of option "+format+" when it ends, where HAProxy only notes the connection")
 	}

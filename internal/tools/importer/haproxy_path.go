@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // pathEdit is a line that rewrites the path of requests.
@@ -119,7 +120,7 @@ func newPath(format string) (regex, to, why string) {
 		if len(args) < 2 || len(args) > 3 || len(args) == 3 && args[2] != "i" && args[2] != "" || strings.Contains(m[1], "%") {
 			return "", "", noVariable
 		}
-		fold := choose(len(args) == 3 && args[2] == "i", "(?i)", "")
+		fold := phrase.Either(len(args) == 3 && args[2] == "i", "(?i)", "")
 		if strings.HasPrefix(args[0], "^") && !strings.Contains(args[0], "|") {
 			return fold + args[0] + "(?P<rest>.*)", template(args[1]) + "${rest}", ""
 		}
@@ -267,7 +268,7 @@ func (b *builder) rewritten(d decision, edits []pathEdit) (out []decision) {
 		case len(steps) > 0:
 			b.recordWorst(e.from, Changed, "rewrite of rules; a path that an earlier line rewrites is not rewritten again")
 		default:
-			b.recordWorst(e.from, choose(e.note != "", Changed, Taken), "rewrite of rules"+choose(e.note != "", "; ", "")+e.note)
+			b.recordWorst(e.from, phrase.Either(e.note != "", Changed, Taken), "rewrite of rules"+phrase.Either(e.note != "", "; ", "")+e.note)
 		}
 		steps, out = next, parts.out
 	}

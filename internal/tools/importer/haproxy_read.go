@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // directive is one line of haproxy.cfg, split into words.
@@ -288,7 +289,7 @@ func modernize(w []string) []string {
 		if m := headerNamed().FindStringSubmatch(w[1]); m != nil {
 			line := []string{list, "del-header", m[1]}
 			if !strings.Contains(w[1], ":") { // the name may go on
-				line = append(line, "-m", choose(w[1][0] == '^', "beg", "sub"))
+				line = append(line, "-m", phrase.Either(w[1][0] == '^', "beg", "sub"))
 			}
 			return append(line, w[2:]...)
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // responseCondition is what a condition of http-response says about the response, as keys of a filter.
@@ -113,7 +114,7 @@ func (c *responseCondition) header(r reader, d directive, w []string, negated bo
 	if err != nil || len(all) != 1 || len(all[0].headers)+len(all[0].fields) != 1 || negated && len(all[0].fields) > 0 {
 		return errResponseCondition
 	}
-	k := keyed{key: choose(negated, "not_response_header", "response_header"), value: slices.Concat(all[0].headers, all[0].fields)[0]}
+	k := keyed{key: phrase.Either(negated, "not_response_header", "response_header"), value: slices.Concat(all[0].headers, all[0].fields)[0]}
 	if len(all[0].fields) > 0 {
 		k.key = "response_header_regex"
 	}

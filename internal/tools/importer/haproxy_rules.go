@@ -11,6 +11,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -659,7 +660,7 @@ func (b *builder) rule(d decision, to string, h headers) {
 	if d.status != 0 {
 		return
 	}
-	one("pool", choose(d.allow, "", to))
+	one("pool", phrase.Either(d.allow, "", to))
 	if d.path != nil {
 		blk.set("rewrite", quote(d.path.to), d.path.from)
 		blk.set("rewrite_regex", quote(d.path.regex), d.path.from)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/tandem-lb/tandem/internal/sys/netlist"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -37,7 +38,7 @@ func (f *patternFiles) networkFile(name string) (*networkFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	file := &networkFile{path: choose(filepath.IsAbs(name), name, filepath.Join(f.dir, name))}
+	file := &networkFile{path: phrase.Either(filepath.IsAbs(name), name, filepath.Join(f.dir, name))}
 	if file.networks, err = netlist.Parse(text); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // skip reports a statement with everything in it as left out.
@@ -98,7 +100,7 @@ func (k *keepalivedImport) globals(s *statement) {
 		case strings.HasPrefix(word, "vrrp_mcast_group") && c.arg(1) != "224.0.0.18" && c.arg(1) != "ff02::12":
 			k.skip(c, "[[vrrp]] uses VRRP's standard group: remove this line on the hosts that still run keepalived, or without unicast_peer both will have the VIP")
 		default:
-			k.skip(c, choose(harmlessStatements.has(word), unrelated, "Tandem has no equivalent"))
+			k.skip(c, phrase.Either(harmlessStatements.has(word), unrelated, "Tandem has no equivalent"))
 		}
 	}
 }
@@ -367,7 +369,7 @@ func (k *keepalivedImport) vip(a address, instance *statement, in scope) *block 
 	case a.follows:
 		k.record(s.position, Changed, "VIP "+a.addr.String()+", which follows the election on "+k.homes[a.group]+
 			"; a track of each interface moves the group when a link fails"+
-			choose(k.replaced, "; a handover ends the connections to this VIP, which a group of its own would keep", ""))
+			phrase.Either(k.replaced, "; a handover ends the connections to this VIP, which a group of its own would keep", ""))
 	case a.gateway:
 		k.gateways = append(k.gateways, v)
 		k.record(s.position, Changed, "VIP "+a.addr.String()+" in the group "+a.group+", as the servers' gateway; to route their other traffic, the host still needs ip_forward")

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // The checks of real servers that ask a name server, or run a program.
@@ -72,7 +74,7 @@ func (b *builder) miscCheck(s *statement, levels []*statement, check *block) {
 	if err != nil {
 		doubts += "; " + file + " cannot be read here"
 	}
-	b.record(path.position, Changed, withChanges("check.command; it runs "+asHook+choose(doubts != "", "; "+programMayFail+doubts, ""), program))
+	b.record(path.position, Changed, withChanges("check.command; it runs "+asHook+phrase.Either(doubts != "", "; "+programMayFail+doubts, ""), program))
 
 	limit := cmp.Or(s.child("misc_timeout"), find(levels, "delay_loop"))
 	n, err := strconv.Atoi(limit.arg(1))
@@ -81,7 +83,7 @@ func (b *builder) miscCheck(s *statement, levels []*statement, check *block) {
 	}
 	check.set("check.timeout", quote(fmt.Sprint(n, "s")), s.position)
 	if c := s.child("misc_timeout"); c != nil {
-		b.record(c.position, choose(c.arg(1) == strconv.Itoa(n), Taken, Changed), fmt.Sprintf("check.timeout = %ds", n))
+		b.record(c.position, phrase.Either(c.arg(1) == strconv.Itoa(n), Taken, Changed), fmt.Sprintf("check.timeout = %ds", n))
 	}
 	if c := s.child("misc_dynamic"); c != nil {
 		b.record(c.position, Changed, "exit codes above 1 count as healthy, but change no weight")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // Notify programs become hooks.
@@ -31,7 +32,7 @@ func (k *keepalivedImport) notify(s *statement, kind, name, group, priority stri
 	}
 	file, program, _ := k.programOf(command)
 	if k.replaced && runsHAProxy().MatchString(strings.Join(command, " ")+"\n"+program) {
-		became := choose(onlyRunsHAProxy().MatchString(strings.Join(command, " ")), needless, Left)
+		became := phrase.Either(onlyRunsHAProxy().MatchString(strings.Join(command, " ")), needless, Left)
 		k.record(s.position, became, strings.TrimSpace(file+" starts or stops HAProxy, which Tandem replaces: write a [[hook]] for what else it does"))
 		return
 	}
@@ -68,7 +69,7 @@ func (k *keepalivedImport) notify(s *statement, kind, name, group, priority stri
 		h.set("name", quote(label(name+"-"+prefix+event)), s.position)
 		h.setRequired("events", quoteList(on), s.position)
 		h.setRequired("command", quoteList(args), s.position)
-		h.set("user", quote(choose(outside, "root", user)), s.position)
+		h.set("user", quote(phrase.Either(outside, "root", user)), s.position)
 		h.set("timeout", quote("1h"), s.position) // keepalived sets no limit
 		h.set("concurrency", "4", s.position)     // nor does it wait for an earlier run
 	}
@@ -76,7 +77,7 @@ func (k *keepalivedImport) notify(s *statement, kind, name, group, priority stri
 		ran = strings.Replace(ran, "without capabilities", "by systemd-run and with all rights of that user, since Tandem's unit lets no program send mail", 1)
 	} else {
 		ran += "; under systemd it writes only where the unit allows it (ReadWritePaths=), and " +
-			choose(mails, "its mail hangs or is lost", "can use neither sudo nor sendmail") + ", unless root runs it by systemd-run --wait"
+			phrase.Either(mails, "its mail hangs or is lost", "can use neither sudo nor sendmail") + ", unless root runs it by systemd-run --wait"
 	}
 	note := fmt.Sprintf("hook on %s: it runs %s; it may take an hour", strings.Join(events, ", "), ran)
 	k.record(s.position, Changed, withChanges(note+hookDifferences(events, in), text))

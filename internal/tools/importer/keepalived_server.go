@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // schedulers are the policies of IPVS that have a counterpart.
@@ -106,7 +108,7 @@ func (k *keepalivedImport) virtualServer(s *statement, all []*statement) {
 	}
 	mode, proxied := frontendMode(s, all, k.vips)
 	k.forwarded[at] = proxied == ""
-	name := label(fmt.Sprintf("%s-%d%s", strings.ReplaceAll(at.Addr().String(), ":", "-"), at.Port(), choose(protocol == "udp", "-udp", "")))
+	name := label(fmt.Sprintf("%s-%d%s", strings.ReplaceAll(at.Addr().String(), ":", "-"), at.Port(), phrase.Either(protocol == "udp", "-udp", "")))
 	f := k.add("[[frontend]]", s.position)
 	f.setRequired("listen", quote(at.String()), s.position)
 	f.setRequired("pool", quote(name), s.position)
@@ -126,7 +128,7 @@ func (k *keepalivedImport) virtualServer(s *statement, all []*statement) {
 	case mode == "nat":
 		note = `mode = "nat": servers see the client's address, as before; they must be other hosts, whose gateway is a VIP that moves with this one; ` +
 			`without nat_source = "client" they see a VIP, and need no gateway` +
-			choose(find([]*statement{s}, "lb_algo", "lvs_sched") == nil, "; "+hashOf(s, mode)+" chooses the server", "")
+			phrase.Either(find([]*statement{s}, "lb_algo", "lvs_sched") == nil, "; "+hashOf(s, mode)+" chooses the server", "")
 	case mode == "forward":
 		note = `mode = "forward": servers see the client's address and answer it directly, as before; they must be other hosts on the segment of the VIP's interface; ` +
 			"a hash of the client's address and port chooses the server"
@@ -137,13 +139,13 @@ func (k *keepalivedImport) virtualServer(s *statement, all []*statement) {
 		pool.set("policy", quote("hash"), s.position)
 	}
 	k.record(s.position, Changed, note+
-		choose(s.child("protocol") == nil, "; without a protocol it is UDP, as in keepalived", "")+
-		choose(s.child("delay_loop") == nil, "; without a delay_loop they are checked once a second, and not once a minute", "")+
-		choose(len(k.vips) > 0, "; a balancer that sees fewer of them up than its peer hands the VIPs over", ""))
+		phrase.Either(s.child("protocol") == nil, "; without a protocol it is UDP, as in keepalived", "")+
+		phrase.Either(s.child("delay_loop") == nil, "; without a delay_loop they are checked once a second, and not once a minute", "")+
+		phrase.Either(len(k.vips) > 0, "; a balancer that sees fewer of them up than its peer hands the VIPs over", ""))
 	for _, c := range s.body {
 		switch word := c.words[0]; {
 		case (word == "lb_algo" || word == "lvs_sched") && proxied == "":
-			k.record(c.position, Changed, hashOf(s, mode)+" chooses the server"+choose(usesWeights(s), ", by weight", ""))
+			k.record(c.position, Changed, hashOf(s, mode)+" chooses the server"+phrase.Either(usesWeights(s), ", by weight", ""))
 		case word == "lb_algo" || word == "lvs_sched":
 			k.scheduler(c, pool)
 		case word == "lb_kind" || word == "lvs_method":
@@ -162,7 +164,7 @@ func (k *keepalivedImport) virtualServer(s *statement, all []*statement) {
 			pool.set("policy", quote("hash"), c.position)
 			k.record(c.position, Changed, `policy = "hash": a client's address has its backend as long as that is up`)
 		case inherited[word] || word == "protocol":
-			k.record(c.position, Taken, choose(word == "protocol", "", "applied to its checks"))
+			k.record(c.position, Taken, phrase.Either(word == "protocol", "", "applied to its checks"))
 		default:
 			k.skip(c, cmp.Or(virtualServerSkipReasons[word], "Tandem has no equivalent"))
 		}
@@ -178,7 +180,7 @@ func bySource(vs *statement) bool {
 
 // hashOf says what chooses the server in one of the kernel's modes.
 func hashOf(vs *statement, mode string) string {
-	return "a hash of the client's address" + choose(mode == "nat" && bySource(vs), "", " and port")
+	return "a hash of the client's address" + phrase.Either(mode == "nat" && bySource(vs), "", " and port")
 }
 
 // forwarding reports a line that says how packets reach the servers. mode is "" if the proxy carries them.
@@ -203,13 +205,6 @@ var virtualServerSkipReasons = map[string]string{
 func persists(seconds string) bool {
 	n, err := strconv.Atoi(seconds)
 	return err == nil && n > 0
-}
-
-func choose(is bool, yes, no string) string {
-	if is {
-		return yes
-	}
-	return no
 }
 
 func (b *builder) scheduler(s *statement, pool *block) {
@@ -265,9 +260,9 @@ func (b *builder) realServer(s, vs *statement, pool *block, mode string) {
 	for _, c := range s.body {
 		switch word := c.words[0]; {
 		case word == "weight" && c.arg(1) == "1", inherited[word]:
-			b.record(c.position, Taken, choose(word == "weight", "", "applied to its checks"))
+			b.record(c.position, Taken, phrase.Either(word == "weight", "", "applied to its checks"))
 		case word == "weight":
-			b.record(c.position, Taken, choose(usesWeights(vs), "", "lb_algo "+algorithm(vs)+" ignores it, unless it is 0"))
+			b.record(c.position, Taken, phrase.Either(usesWeights(vs), "", "lb_algo "+algorithm(vs)+" ignores it, unless it is 0"))
 		case isCheck(word) && checked:
 			b.skip(c, "a backend has only one check: let one path of the app report its overall health")
 		case isCheck(word):
@@ -325,7 +320,7 @@ func weightIn(s, vs *statement) string {
 	if maximum > 256 && n > 0 {
 		n = max(1, (n*256+maximum/2)/maximum)
 	}
-	return choose(alike && n > 0, "", " weight="+strconv.Itoa(n))
+	return phrase.Either(alike && n > 0, "", " weight="+strconv.Itoa(n))
 }
 
 // serverAddr parses an address and a port. The default port is that of the virtual_server, which DR and TUN cannot

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // Track scripts, interfaces and processes of keepalived become tracks of the VIP groups that use them.
@@ -262,7 +263,7 @@ func (k *keepalivedImport) track(s *statement, in scope) {
 			k.skipWith(c, k.lossOf(def.position), why)
 		default:
 			name := k.trackOf(what, k.program(what, def), u, in)
-			k.record(c.position, Changed, "track."+name+choose(u.reverse, " fails while the program succeeds", "")+u.differs(in))
+			k.record(c.position, Changed, "track."+name+phrase.Either(u.reverse, " fails while the program succeeds", "")+u.differs(in))
 		}
 		seen[what.name] = true
 	}
@@ -460,7 +461,7 @@ func (k *keepalivedImport) script(s *statement) *block {
 		case word == "weight":
 			k.weight(c)
 		case word == "user":
-			k.record(c.position, choose(user == v, Taken, Changed), "the track runs as "+user)
+			k.record(c.position, phrase.Either(user == v, Taken, Changed), "the track runs as "+user)
 		default:
 			k.skip(c, "Tandem has no equivalent")
 		}
@@ -528,7 +529,7 @@ func (b *builder) process(s *statement) *block {
 	for _, c := range s.body {
 		switch c.words[0] {
 		case "process":
-			b.record(c.position, Changed, "pgrep checks for it once a second"+choose(len(c.words) > 2, ", whatever its arguments are", ""))
+			b.record(c.position, Changed, "pgrep checks for it once a second"+phrase.Either(len(c.words) > 2, ", whatever its arguments are", ""))
 		case "weight":
 			b.weight(c)
 		default:
@@ -551,7 +552,7 @@ func (k *keepalivedImport) trackInterfaces(s *statement, in scope) {
 		case k.countsForNothing(in):
 			k.skipNeedless(c, noAddress)
 		default:
-			k.record(c.position, Changed, "track."+k.carrier(name, u, in)+" checks once a second that it has "+choose(u.reverse, "no", "a")+" carrier"+u.differs(in))
+			k.record(c.position, Changed, "track."+k.carrier(name, u, in)+" checks once a second that it has "+phrase.Either(u.reverse, "no", "a")+" carrier"+u.differs(in))
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/sys/netlist"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // TestRequest is a request that HAProxy with the old file and Tandem with the new one should answer in the same way.
@@ -234,11 +235,11 @@ func (n *conditionValues) add(read reader, w []string) {
 		case "reg":
 			text = example(p)
 		case "dom":
-			text = choose(isHost, "some."+strings.Trim(p, "."), "/"+p)
+			text = phrase.Either(isHost, "some."+strings.Trim(p, "."), "/"+p)
 		case "end":
-			text = choose(isHost, "www"+choose(strings.HasPrefix(p, "."), "", ".")+p, "/x"+p)
+			text = phrase.Either(isHost, "www"+phrase.Either(strings.HasPrefix(p, "."), "", ".")+p, "/x"+p)
 		case "beg", "sub":
-			text = choose(isHost, p+".test", choose(strings.HasPrefix(p, "/"), "", "/")+p)
+			text = phrase.Either(isHost, p+".test", phrase.Either(strings.HasPrefix(p, "/"), "", "/")+p)
 		}
 		switch {
 		case isHost && !strings.Contains(text, "*"): // no client asks for such a name

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // TestPlan says how to ask a file of HAProxy what it does. It is made of the file's lines, whatever the import makes of them.
@@ -318,7 +320,7 @@ func (b *builder) anyPort(server string) (all []string) {
 	}
 	for _, at := range b.listens() {
 		if port := int(at.Port()) + offset; port > 0 && port < 1<<16 {
-			all = append(all, choose(strings.Contains(host, ":"), "["+host+"]", host)+":"+strconv.Itoa(port))
+			all = append(all, phrase.Either(strings.Contains(host, ":"), "["+host+"]", host)+":"+strconv.Itoa(port))
 		}
 	}
 	return all

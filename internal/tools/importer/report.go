@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // Results for a line.
@@ -89,4 +91,4 @@ func sorted(all []Item, files []string) []Item {
 }
 
 // joinNotes makes one note of two, each of which may be empty.
-func joinNotes(a, b string) string { return a + choose(a != "" && b != "", "; ", "") + b }
+func joinNotes(a, b string) string { return a + phrase.Either(a != "" && b != "", "; ", "") + b }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/daemon/apply"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // checkUnused makes sure that there is no configuration of a balancer yet, and none of these keys. Its error names all
@@ -57,7 +57,7 @@ func (s *Setup) howToStartOver(running bool, files []string) string {
 	if len(files) > 0 {
 		remove := "sudo rm -r"
 		for _, file := range files {
-			remove += " " + apply.ShellWord(file)
+			remove += " " + phrase.ForShell(file)
 		}
 		steps = append(steps, remove)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -46,7 +47,7 @@ func (s *Store) MarkFailures(was, is []membership.Member, lists *ipc.Pools, now 
 		h.Failed.PoolSize = history.usual(h.app())
 	}
 	if changed = s.all.markFailures(marks, is, s.node, now); changed {
-		wake(s.dirty)
+		chans.Wake(s.dirty)
 	}
 	return changed
 }
@@ -96,7 +97,7 @@ func (s *Store) shrinkPools(dismissed []status.FailedApp) (changed []Override) {
 			changed = append(changed, s.all[key])
 		}
 	}
-	wake(s.dirty)
+	chans.Wake(s.dirty)
 	return changed
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // An override hangs on the names of a pool and a backend, which a new file may change. So it also notes which servers they
@@ -31,7 +32,7 @@ func (s *Store) FollowRenames(lists *ipc.Pools, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.all) > 0 && s.all.followRenames(lists, now) {
-		wake(s.dirty)
+		chans.Wake(s.dirty)
 	}
 }
 

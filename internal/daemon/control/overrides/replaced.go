@@ -9,6 +9,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -42,7 +43,7 @@ func (s *Store) EndReplaced(v View, now time.Time) (changed bool) {
 		sizes[pool] = history
 	}
 	if s.sizes = sizes; changed {
-		wake(s.dirty)
+		chans.Wake(s.dirty)
 	}
 	return changed
 }

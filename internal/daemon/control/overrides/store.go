@@ -14,6 +14,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
 
@@ -110,7 +111,7 @@ func (s *Store) update(pool, backend string, change func(*Override) error) (Over
 	if err := s.all.set(o, time.Now()); err != nil {
 		return Override{}, &api.Error{Message: err.Error()}
 	}
-	wake(s.dirty)
+	chans.Wake(s.dirty)
 	return s.all[o.key()], nil
 }
 
@@ -132,7 +133,7 @@ func (s *Store) merge(list []Override) (changed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if changed = s.all.merge(list, time.Now()); changed {
-		wake(s.dirty)
+		chans.Wake(s.dirty)
 	}
 	return changed
 }
@@ -200,12 +201,4 @@ func errnoOf(err error) error {
 		return known
 	}
 	return err
-}
-
-// wake signals a channel of capacity 1 without blocking.
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/sys/backoff"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/membership"
 	"golang.org/x/sync/errgroup"
 )
@@ -63,7 +64,7 @@ func NewSyncer(store *Store, cfg SyncConfig) *Syncer {
 }
 
 // SyncSoon makes Run bring the other balancers up to date now. It does not block.
-func (s *Syncer) SyncSoon() { wake(s.due) }
+func (s *Syncer) SyncSoon() { chans.Wake(s.due) }
 
 // Handle serves the body of a SyncRequest. The caller must have checked its signature.
 func (s *Syncer) Handle(from string, body []byte) ([]byte, error) {

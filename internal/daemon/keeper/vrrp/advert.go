@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net/netip"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/checksum"
 )
 
 // Protocol is the number of VRRP in the IP header.
@@ -58,7 +60,7 @@ func (a Advert) Marshal(src, dst netip.Addr) []byte {
 	if src.Is6() || a.Version == 3 && !a.PlainChecksum {
 		pseudo = pseudoHeader(src, dst, len(b))
 	}
-	binary.BigEndian.PutUint16(b[6:], checksum(pseudo, b))
+	binary.BigEndian.PutUint16(b[6:], checksum.Internet(pseudo, b))
 	return b
 }
 
@@ -72,7 +74,7 @@ func Parse(b []byte, src, dst netip.Addr) (Advert, error) {
 	a := Advert{Version: int(b[0] >> 4), ID: b[1], Priority: b[2]}
 	size := src.BitLen() / 8
 	end := headerSize + int(b[3])*size
-	plain, withPseudo := src.Is4() && checksum(nil, b) == 0, checksum(pseudoHeader(src, dst, len(b)), b) == 0
+	plain, withPseudo := src.Is4() && checksum.Internet(nil, b) == 0, checksum.Internet(pseudoHeader(src, dst, len(b)), b) == 0
 	switch {
 	case a.Version == 2 && plain && len(b) == end+PasswordSize:
 		a.AuthType, a.Interval, a.Password = b[4], time.Duration(b[5])*time.Second, [PasswordSize]byte(b[end:])
@@ -92,18 +94,4 @@ func Parse(b []byte, src, dst netip.Addr) (Advert, error) {
 // pseudoHeader returns bytes with the same checksum as the pseudo-header of either family.
 func pseudoHeader(src, dst netip.Addr, length int) []byte {
 	return binary.BigEndian.AppendUint16(append(append(src.AsSlice(), dst.AsSlice()...), 0, Protocol), uint16(length))
-}
-
-// checksum is that of RFC 1071, over a header of even length and a message.
-func checksum(header, message []byte) uint16 {
-	var sum uint32
-	for _, part := range [][]byte{header, message} {
-		for i, b := range part {
-			sum += uint32(b) << (8 * (1 - i%2))
-		}
-	}
-	for sum > 0xffff {
-		sum = sum&0xffff + sum>>16
-	}
-	return ^uint16(sum)
 }

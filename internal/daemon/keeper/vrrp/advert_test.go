@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/checksum"
 )
 
 var (
@@ -57,7 +59,7 @@ func FuzzParse(f *testing.F) {
 				pseudo = pseudoHeader(src, dst, len(b))
 			}
 			b[6], b[7] = 0, 0
-			sum := checksum(pseudo, b)
+			sum := checksum.Internet(pseudo, b)
 			b[6], b[7] = byte(sum>>8), byte(sum)
 		}
 		a, err := Parse(b, src, dst)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/sys/backoff"
 	"github.com/tandem-lb/tandem/internal/sys/certchain"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	collector "go.opentelemetry.io/proto/slim/otlp/collector/trace/v1"
 	common "go.opentelemetry.io/proto/slim/otlp/common/v1"
 	trace "go.opentelemetry.io/proto/slim/otlp/trace/v1"
@@ -71,7 +72,7 @@ func (e *Exporter) export(ctx context.Context, spans []*trace.Span) {
 	}
 	e.sent.Add(uint64(len(spans) - r.lost))
 	e.lost.Add(uint64(r.lost))
-	sleep(ctx, min(r.after, retryLimit)) // the next batch must not come sooner, either
+	chans.Sleep(ctx, min(r.after, retryLimit)) // the next batch must not come sooner, either
 }
 
 // send posts n spans until the collector gives a final response, or retryLimit is over.
@@ -84,19 +85,9 @@ func (e *Exporter) send(ctx context.Context, body []byte, n int) result {
 		r := e.post(ctx, sendLimit, body, n)
 		pause := pauses.Next()
 		pause = max(pause/2+rand.N(pause/2), r.after)
-		if !r.retry || pause > time.Until(end) || !sleep(ctx, pause) {
+		if !r.retry || pause > time.Until(end) || !chans.Sleep(ctx, pause) {
 			return r
 		}
-	}
-}
-
-// sleep reports whether d has passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }
 

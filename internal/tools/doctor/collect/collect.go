@@ -14,6 +14,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"github.com/tandem-lb/tandem/internal/tools/doctor"
 )
 
@@ -49,7 +50,7 @@ func Wanted(ctx context.Context, c *config.Config) doctor.Wanted {
 			w.Frontends = append(w.Frontends, f.Addr())
 		}
 	}
-	own := ownAddrs()
+	own := hostnet.OwnAddrs()
 	ctx, cancel := context.WithTimeout(ctx, namesTime)
 	defer cancel()
 	for _, seed := range c.Cluster.Join {
@@ -85,16 +86,6 @@ func peerOf(addrs, own []netip.Addr) (peer netip.Addr) {
 
 // namesTime limits the lookup of all seeds' addresses.
 const namesTime = 3 * time.Second
-
-func ownAddrs() (all []netip.Addr) {
-	addrs, _ := net.InterfaceAddrs()
-	for _, a := range addrs {
-		if p, err := netip.ParsePrefix(a.String()); err == nil {
-			all = append(all, p.Addr())
-		}
-	}
-	return all
-}
 
 // Running asks the balancer on this host; nil: there is none.
 func Running(ctx context.Context, socket string) (*doctor.Running, error) {

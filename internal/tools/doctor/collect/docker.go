@@ -10,13 +10,14 @@ import (
 	"github.com/tandem-lb/tandem/internal/agent"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/discovery/traefik"
+	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 	"github.com/tandem-lb/tandem/internal/tools/doctor"
 )
 
 // DockerFindings describe how 'tandem agent --docker' would announce this host's containers.
 func DockerFindings(ctx context.Context, socket, advertise string) []doctor.Finding {
 	self, err := netip.ParseAddr(advertise)
-	for _, a := range ownAddrs() {
+	for _, a := range hostnet.OwnAddrs() {
 		if err != nil && !a.IsLoopback() && !a.IsLinkLocalUnicast() {
 			self, err = a, nil
 		}
