@@ -17,25 +17,20 @@ import (
 // signedQuestion returns a request of one kind from lb1 to web1. With a key it is signed.
 func signedQuestion(t *testing.T, kind protocol.Kind, challenge []byte, key ed25519.PrivateKey) []byte {
 	var q protocol.Question
-	var sign func(key ed25519.PrivateKey, asker, agent string)
 	switch kind {
 	case protocol.KindLog:
-		q.Log = &protocol.LogQuestion{Challenge: challenge}
-		sign = q.Log.Sign
+		q.Log = &protocol.LogQuestion{}
 	case protocol.KindLabels:
-		q.Labels = &protocol.LabelsQuestion{Challenge: challenge}
-		sign = q.Labels.Sign
+		q.Labels = &protocol.LabelsQuestion{}
 	case protocol.KindRestart:
-		q.Restart = &protocol.RestartQuestion{Challenge: challenge}
-		sign = q.Restart.Sign
+		q.Restart = &protocol.RestartQuestion{}
 	case protocol.KindVisit:
-		q.Visit = &protocol.VisitQuestion{Challenge: challenge}
-		sign = q.Visit.Sign
+		q.Visit = &protocol.VisitQuestion{}
 	default:
 		q.InFlight, key = &protocol.InFlightQuestion{}, nil
 	}
 	if key != nil {
-		sign(key, "lb1", "web1")
+		protocol.Sign(q.Signable(), challenge, key, "lb1", "web1")
 	}
 	b, err := protocol.Encode(q)
 	if err != nil {

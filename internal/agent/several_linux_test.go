@@ -204,8 +204,7 @@ func ask(t *testing.T, from *membership.Cluster, q protocol.Question, into any) 
 		if len(first.Challenge) == 0 || len(first.Lines) > 0 || first.Next > 0 {
 			t.Errorf("without a proof it says %+v", first)
 		}
-		q.Log.Challenge = first.Challenge
-		q.Log.Sign(proofKey, "lb1", "s1")
+		protocol.Sign(q.Log, first.Challenge, proofKey, "lb1", "s1")
 	}
 	return askUnproven(t, from, q, into)
 }
@@ -283,8 +282,7 @@ func TestTheLogIsRefusedToAnUnprovenBalancer(t *testing.T) {
 		t.Errorf("with a forged proof it says %+v, %v", page, err)
 	}
 	stranger := config.ProofKey(gossipKey)
-	q.Challenge = page.Challenge
-	q.Sign(stranger, "lb1", "s1")
+	protocol.Sign(&q, page.Challenge, stranger, "lb1", "s1")
 	page = protocol.Log{}
 	if err := askUnproven(t, f.balancer, protocol.Question{Log: &q}, &page); err != nil || len(page.Challenge) == 0 || len(page.Lines) > 0 {
 		t.Errorf("with the gossip key's proof it says %+v, %v", page, err)

@@ -8,15 +8,10 @@
 package protocol
 
 import (
-	"crypto/ed25519"
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 	"time"
 )
@@ -100,8 +95,7 @@ type LogQuestion struct {
 	Last    int    `json:"last,omitempty"`    // if Run is empty: how many of the newest lines
 	Process string `json:"process,omitempty"` // only lines of this process
 
-	Challenge []byte `json:"challenge,omitempty"` // from an earlier answer
-	Proof     []byte `json:"proof,omitempty"`     // see Sign
+	Signature
 }
 
 // Log is the answer to a LogQuestion.
@@ -112,7 +106,7 @@ type Log struct {
 	Lost  uint64 `json:"lost,omitempty"`
 	More  bool   `json:"more,omitempty"` // more lines are there already
 
-	// If Challenge is set, all other fields are empty: the asker must sign it first; see LogQuestion.Sign.
+	// If Challenge is set, all other fields are empty: the asker must sign it first; see [Sign].
 	Challenge []byte `json:"challenge,omitempty"`
 }
 
@@ -142,7 +136,7 @@ func ParseQuestion(b []byte) (Question, error) {
 		return q, err
 	}
 	if q.Kind() == "" {
-		return q, errors.New("agent protocol: unknown kind of request; does one side run an older version?")
+		return q, errors.New("agent protocol: unknown kind of request; do the two sides run different versions?")
 	}
 	return q, nil
 }
@@ -179,80 +173,13 @@ func (l Log) Fit() ([]byte, error) {
 	}
 }
 
-// Any member with a gossip key can claim to be a balancer. So a question about a log is signed with a key derived from
-// the balancer key. Agents hold only the public half. The signature covers the names of both ends and a challenge from
-// the agent that is asked. So a recorded question is useful for at most twice [ChallengeTime], and only to a member
-// that claims to be the same balancer.
-
-// ChallengeTime is how long a challenge is valid at least. It is valid for twice that time at most.
-const ChallengeTime = time.Minute
-
-// Sign proves to agent that the balancer asker asks q. q.Challenge must come from that agent.
-func (q *LogQuestion) Sign(key ed25519.PrivateKey, asker, agent string) {
-	q.Proof = ed25519.Sign(key, q.signed(asker, agent))
-}
-
-// Proven reports whether asker, a balancer that holds one of the private keys, asks agent this question.
-func (q LogQuestion) Proven(keys []ed25519.PublicKey, asker, agent string) bool {
-	return Proves(keys, q.signed(asker, agent), q.Proof)
-}
-
-func (q LogQuestion) signed(asker, agent string) []byte {
-	q.Proof = nil
-	return signedText("tandem log question", asker, agent, q)
-}
-
-// Proves reports whether proof is the signature of text by one of the keys.
-func Proves[Key ~[]byte](keys []Key, text, proof []byte) bool {
-	return slices.ContainsFunc(keys, func(key Key) bool {
-		return len(key) == ed25519.PublicKeySize && ed25519.Verify(ed25519.PublicKey(key), text, proof)
-	})
-}
-
-// Challenges makes an agent's challenges from the time and a secret of this run, so that the agent need not store them.
-type Challenges struct{ Secret [32]byte }
-
-// For returns the challenge for asker at the given time.
-func (c Challenges) For(asker string, now time.Time) []byte {
-	return c.of(asker, now.Unix()/int64(ChallengeTime/time.Second))
-}
-
-// Good reports whether challenge is the present one for asker, or the previous one.
-func (c Challenges) Good(challenge []byte, asker string, now time.Time) bool {
-	window := now.Unix() / int64(ChallengeTime/time.Second)
-	return hmac.Equal(challenge, c.of(asker, window)) || hmac.Equal(challenge, c.of(asker, window-1))
-}
-
-// Signed reports whether asker has signed q for agent, with one of the keys and a challenge that is still good.
-func (c Challenges) Signed(q Question, keys []ed25519.PublicKey, asker, agent string, now time.Time) bool {
-	switch q.Kind() {
-	case KindLog:
-		return c.Good(q.Log.Challenge, asker, now) && q.Log.Proven(keys, asker, agent)
-	case KindRestart:
-		return c.Good(q.Restart.Challenge, asker, now) && q.Restart.Proven(keys, asker, agent)
-	case KindVisit:
-		return c.Good(q.Visit.Challenge, asker, now) && q.Visit.Proven(keys, asker, agent)
-	case KindLabels:
-		return c.Good(q.Labels.Challenge, asker, now) && q.Labels.Proven(keys, asker, agent)
-	}
-	return false
-}
-
-func (c Challenges) of(asker string, window int64) []byte {
-	h := hmac.New(sha256.New, c.Secret[:])
-	h.Write(binary.BigEndian.AppendUint64(nil, uint64(window)))
-	h.Write([]byte(asker))
-	return h.Sum(nil)
-}
-
 // RestartQuestion asks an agent to stop one of its apps in good order, as a deployment does, and to start it again. A
 // question with the same ID asks for the progress.
 type RestartQuestion struct {
 	ID  []byte         `json:"id"`  // 16 bytes, random
 	App netip.AddrPort `json:"app"` // the address that the agent announced
 
-	Challenge []byte `json:"challenge,omitempty"` // from an earlier answer
-	Proof     []byte `json:"proof,omitempty"`     // see Sign
+	Signature
 }
 
 // Restart is the answer to a RestartQuestion.
@@ -265,21 +192,6 @@ type Restart struct {
 	Killed  bool          `json:"killed,omitempty"` // the process had not ended after its stop_timeout
 }
 
-// Sign proves to agent that the balancer asker gives the order. q.Challenge must come from that agent.
-func (q *RestartQuestion) Sign(key ed25519.PrivateKey, asker, agent string) {
-	q.Proof = ed25519.Sign(key, q.signed(asker, agent))
-}
-
-// Proven reports whether asker, a balancer that holds one of the private keys, gives this order to agent.
-func (q RestartQuestion) Proven(keys []ed25519.PublicKey, asker, agent string) bool {
-	return Proves(keys, q.signed(asker, agent), q.Proof)
-}
-
-func (q RestartQuestion) signed(asker, agent string) []byte {
-	q.Proof = nil
-	return signedText("tandem restart question", asker, agent, q)
-}
-
 // VisitQuestion asks an agent to request a page of the site every 10 ms, as a user would, and to report the results.
 // The agent continues for [VisitTime] after each question with the same ID.
 type VisitQuestion struct {
@@ -288,8 +200,7 @@ type VisitQuestion struct {
 	At    netip.AddrPort `json:"at"`  // the address to connect to; the URL's name is not looked up
 	After int            `json:"after,omitempty"`
 
-	Challenge []byte `json:"challenge,omitempty"` // from an earlier answer
-	Proof     []byte `json:"proof,omitempty"`     // see Sign
+	Signature
 }
 
 // VisitTime is how long an agent continues without another question. It is longer than any fault of a rehearsal.
@@ -314,32 +225,4 @@ type VisitRequest struct {
 	End  time.Duration `json:"e"`
 	Code int           `json:"c,omitempty"`
 	Fail string        `json:"f,omitempty"` // a fixed word for the failure; "": the request was answered
-}
-
-// Sign proves to agent that the balancer asker asks. q.Challenge must come from that agent.
-func (q *VisitQuestion) Sign(key ed25519.PrivateKey, asker, agent string) {
-	q.Proof = ed25519.Sign(key, q.signed(asker, agent))
-}
-
-// Proven reports whether asker, a balancer that holds one of the private keys, asks agent this question.
-func (q VisitQuestion) Proven(keys []ed25519.PublicKey, asker, agent string) bool {
-	return Proves(keys, q.signed(asker, agent), q.Proof)
-}
-
-func (q VisitQuestion) signed(asker, agent string) []byte {
-	q.Proof = nil
-	return signedText("tandem visit question", asker, agent, q)
-}
-
-// signedText returns the signed text: the kind of question, the names of both ends, and the question without its proof.
-func signedText(what, asker, agent string, question any) []byte {
-	b, err := json.Marshal(struct {
-		What         string
-		Asker, Agent string
-		Question     any
-	}{what, asker, agent, question})
-	if err != nil { // cannot happen: there are only texts, bytes and numbers
-		panic(err)
-	}
-	return b
 }

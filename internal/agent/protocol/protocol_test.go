@@ -104,26 +104,22 @@ func TestAProofHoldsForOneSenderOneAgentAndALimitedTime(t *testing.T) {
 	keys := []ed25519.PublicKey{other, public}
 	c := Challenges{Secret: [32]byte{1}}
 	now := time.Unix(1_800_000_000, 0)
-	q := LogQuestion{Last: 5, Process: "app", Challenge: c.For("lb1", now)}
-	if q.Proven(keys, "lb1", "web1") {
+	q := LogQuestion{Last: 5, Process: "app"}
+	if Proven(&q, keys, "lb1", "web1") {
 		t.Error("proven without a proof")
 	}
-	if q.Sign(private, "lb1", "web1"); !q.Proven(keys, "lb1", "web1") {
+	if Sign(&q, c.For("lb1", now), private, "lb1", "web1"); !Proven(&q, keys, "lb1", "web1") {
 		t.Fatal("not proven")
-	}
-	const released = `{"What":"tandem log question","Asker":"lb1","Agent":"web1","Question":{"last":5}}`
-	if got := (LogQuestion{Last: 5, Proof: q.Proof}).signed("lb1", "web1"); string(got) != released {
-		t.Errorf("the signature covers %s, and that of the releases %s", got, released)
 	}
 	altered := q
 	altered.Process = ""
 	for what, proven := range map[string]bool{
-		"by another asker":    q.Proven(keys, "lb2", "web1"),
-		"to another agent":    q.Proven(keys, "lb1", "web2"),
-		"with another key":    q.Proven(keys[:1], "lb1", "web1"),
-		"without any key":     q.Proven(nil, "lb1", "web1"),
-		"with a key cut off":  q.Proven([]ed25519.PublicKey{public[:31]}, "lb1", "web1"),
-		"another question":    altered.Proven(keys, "lb1", "web1"),
+		"by another asker":    Proven(&q, keys, "lb2", "web1"),
+		"to another agent":    Proven(&q, keys, "lb1", "web2"),
+		"with another key":    Proven(&q, keys[:1], "lb1", "web1"),
+		"without any key":     Proven[[]byte](&q, nil, "lb1", "web1"),
+		"with a key cut off":  Proven(&q, []ed25519.PublicKey{public[:31]}, "lb1", "web1"),
+		"another question":    Proven(&altered, keys, "lb1", "web1"),
 		"a challenge too old": c.Good(q.Challenge, "lb1", now.Add(2*ChallengeTime)),
 		"another's challenge": c.Good(q.Challenge, "lb2", now),
 		"of another run":      Challenges{}.Good(q.Challenge, "lb1", now),
@@ -135,5 +131,24 @@ func TestAProofHoldsForOneSenderOneAgentAndALimitedTime(t *testing.T) {
 	}
 	if !c.Good(q.Challenge, "lb1", now.Add(ChallengeTime)) {
 		t.Error("a challenge is good for less than said")
+	}
+}
+
+// Balancers and agents of version 1.6 sign and check these bytes.
+func TestTheSignedBytesStayTheSame(t *testing.T) {
+	s, at := Signature{Challenge: []byte{1}, Proof: []byte{2}}, netip.MustParseAddrPort("192.0.2.1:80")
+	for _, c := range []struct {
+		q          Signable
+		kind, want string
+	}{
+		{&LogQuestion{Last: 5, Signature: s}, "log", `"last":5,`},
+		{&LabelsQuestion{s}, "labels", ""},
+		{&RestartQuestion{[]byte{3}, at, s}, "restart", `"id":"Aw==","app":"192.0.2.1:80",`},
+		{&VisitQuestion{[]byte{3}, "/", at, 4, s}, "visit", `"id":"Aw==","url":"/","at":"192.0.2.1:80","after":4,`},
+	} {
+		want := `{"What":"tandem ` + c.kind + ` question","Asker":"lb1","Agent":"web1","Question":{` + c.want + `"challenge":"AQ=="}}`
+		if got := signedText(c.q, "lb1", "web1"); string(got) != want {
+			t.Errorf("the signature covers %s, want %s", got, want)
+		}
 	}
 }

@@ -75,6 +75,21 @@ type identity struct {
 	key  ed25519.PrivateKey // nil: it cannot sign
 }
 
+// askSigned asks target the question q. send does that once, and returns the challenge in the answer, if it has one. askSigned
+// then signs q and sends it again. It returns refused if it cannot sign, or if target does not accept the signature.
+func (by identity) askSigned(q protocol.Signable, target string, refused error, send func() (challenge []byte, err error)) error {
+	for {
+		challenge, err := send()
+		switch {
+		case err != nil || len(challenge) == 0:
+			return err
+		case by.key == nil || protocol.HasProof(q):
+			return refused
+		}
+		protocol.Sign(q, challenge, by.key, by.node, target)
+	}
+}
+
 // Errors for an agent that refuses to show its log.
 var (
 	errNoLogKey = &api.Error{
@@ -89,19 +104,15 @@ var (
 
 // fetchLog asks an agent for lines of its log. If the agent wants a proof, it first answers with a text to sign.
 func fetchLog(ctx context.Context, members querier, by identity, q api.LogQuery) (api.LogPage, error) {
-	question := logRequest(q)
-	l, err := queryLog(ctx, members, q.Node, question)
-	if err != nil || len(l.Challenge) == 0 {
-		return logPage(q.Node, l), err
-	}
+	question, refused := logRequest(q), errUnknownBalancer
 	if by.key == nil {
-		return api.LogPage{}, errNoLogKey
+		refused = errNoLogKey
 	}
-	question.Log.Challenge = l.Challenge
-	question.Log.Sign(by.key, by.node, q.Node)
-	if l, err = queryLog(ctx, members, q.Node, question); err == nil && len(l.Challenge) > 0 {
-		err = errUnknownBalancer
-	}
+	var l protocol.Log
+	err := by.askSigned(question.Log, q.Node, refused, func() (_ []byte, err error) {
+		l, err = queryLog(ctx, members, q.Node, question)
+		return l.Challenge, err
+	})
 	return logPage(q.Node, l), err
 }
 

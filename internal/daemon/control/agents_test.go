@@ -89,7 +89,7 @@ func TestAnAgentThatWantsAProofIsGivenOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	agent := oneAgent(func(q protocol.LogQuestion) ([]byte, error) {
-		if string(q.Challenge) != "prove it" || !q.Proven([]ed25519.PublicKey{public}, "lb1", "web1") {
+		if string(q.Challenge) != "prove it" || !protocol.Proven(&q, []ed25519.PublicKey{public}, "lb1", "web1") {
 			return protocol.Encode(protocol.Log{Challenge: []byte("prove it")})
 		}
 		return protocol.Log{Run: "r", Next: q.After + 1}.Fit()

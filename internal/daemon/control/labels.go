@@ -16,27 +16,23 @@ import (
 	"github.com/tandem-lb/tandem/membership"
 )
 
+var errOtherLabelKey = errors.New("the agent's gossip key file has the public line of a balancer key that this balancer does not have")
+
 // fetchLabels asks an agent for the labels of its container.
 func fetchLabels(ctx context.Context, members querier, by identity, agent string) (document []byte, err error) {
 	var q protocol.LabelsQuestion
-	for {
+	err = by.askSigned(&q, agent, errOtherLabelKey, func() ([]byte, error) {
 		question, err := protocol.Encode(protocol.Question{Labels: &q})
 		if err != nil {
 			return nil, err
 		}
 		data, err := members.Ask(ctx, agent, question)
 		var answer protocol.Labels
-		switch err = cmp.Or(err, protocol.ParseAnswer(data, &answer)); {
-		case err != nil:
-			return nil, err
-		case len(answer.Challenge) == 0:
-			return answer.Document, nil
-		case by.key == nil || q.Proof != nil:
-			return nil, errors.New("the agent's gossip key file has the public line of a balancer key that this balancer does not have")
-		}
-		q.Challenge = answer.Challenge
-		q.Sign(by.key, by.node, agent)
-	}
+		err = cmp.Or(err, protocol.ParseAnswer(data, &answer))
+		document = answer.Document
+		return answer.Challenge, err
+	})
+	return document, err
 }
 
 // addLabelled adds the pools of services to the lists. An app in one of them needs no pool of the configuration, so

@@ -26,7 +26,7 @@ type labelAgent struct {
 
 func (a labelAgent) Ask(_ context.Context, name string, question []byte) ([]byte, error) {
 	q, err := protocol.ParseQuestion(question)
-	if err != nil || !q.Labels.Proven([]ed25519.PublicKey{a.key}, "lb1", name) {
+	if err != nil || !protocol.Proven(q.Labels, []ed25519.PublicKey{a.key}, "lb1", name) {
 		return protocol.Encode(protocol.Labels{Challenge: []byte("sign")})
 	}
 	return protocol.Encode(protocol.Labels{Document: a.document})

@@ -15,6 +15,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -107,23 +108,18 @@ func requestRestart(ctx context.Context, members querier, by identity, node stri
 	rand.Read(q.ID)
 	for {
 		var a protocol.Restart
-		if err := queryAgent(ctx, members, node, protocol.Question{Restart: &q}, &a); err != nil {
-			return r, err
-		}
+		err := by.askSigned(&q, node, errUnknownBalancer, func() ([]byte, error) {
+			a = protocol.Restart{}
+			err := queryAgent(ctx, members, node, protocol.Question{Restart: &q}, &a)
+			return a.Challenge, err
+		})
 		switch {
-		case len(a.Challenge) > 0 && q.Proof != nil:
-			return r, errUnknownBalancer
-		case len(a.Challenge) > 0:
-			q.Challenge = a.Challenge
-			q.Sign(by.key, by.node, node)
-			continue
+		case err != nil:
+			return r, err
 		case !a.Pending:
 			return api.AppRestart{Process: a.Process, Took: a.Took, Killed: a.Killed}, nil
-		}
-		select {
-		case <-ctx.Done():
+		case !chans.Sleep(ctx, 100*time.Millisecond):
 			return r, ctx.Err()
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }
@@ -135,25 +131,20 @@ func (p *Process) probe(ctx context.Context, v api.Probe) (out api.ProbeResult, 
 		return out, errNoKey
 	}
 	q := protocol.VisitQuestion{ID: v.ID, URL: v.URL, At: v.At, After: v.After}
-	for {
-		var a protocol.Visit
-		if err := queryAgent(ctx, p.cluster, v.Agent, protocol.Question{Visit: &q}, &a); err != nil {
-			return out, err
-		}
-		switch {
-		case len(a.Challenge) > 0 && q.Proof != nil:
-			return out, errUnknownBalancer
-		case len(a.Challenge) > 0:
-			q.Challenge = a.Challenge
-			q.Sign(by.key, by.node, v.Agent)
-			continue
-		}
-		out = api.ProbeResult{Requests: make([]api.ProbeRequest, 0, len(a.Requests)), Next: a.Next, Now: a.Now, Settled: a.Settled}
-		for _, r := range a.Requests {
-			out.Requests = append(out.Requests, api.ProbeRequest(r))
-		}
-		return out, nil
+	var a protocol.Visit
+	err = by.askSigned(&q, v.Agent, errUnknownBalancer, func() ([]byte, error) {
+		a = protocol.Visit{}
+		err := queryAgent(ctx, p.cluster, v.Agent, protocol.Question{Visit: &q}, &a)
+		return a.Challenge, err
+	})
+	if err != nil {
+		return out, err
 	}
+	out = api.ProbeResult{Requests: make([]api.ProbeRequest, 0, len(a.Requests)), Next: a.Next, Now: a.Now, Settled: a.Settled}
+	for _, r := range a.Requests {
+		out.Requests = append(out.Requests, api.ProbeRequest(r))
+	}
+	return out, nil
 }
 
 // queryAgent sends one question to an agent.

@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"crypto/ed25519"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -38,8 +37,7 @@ type remoteCommand struct {
 	Who string `json:"who"` // the operator, as the asking balancer knows it
 	ID  []byte `json:"id"`  // 16 bytes, random
 
-	Challenge []byte `json:"challenge,omitempty"` // from an earlier answer
-	Proof     []byte `json:"proof,omitempty"`
+	protocol.Signature
 }
 
 // All remote commands, as an operator types them.
@@ -60,21 +58,14 @@ type commandResult struct {
 	Done      *api.Reload `json:"done,omitempty"` // for a reload, with its Changes
 }
 
-func (e remoteCommand) signed(asker, target string) []byte {
+// Envelope implements protocol.Signable.
+func (e remoteCommand) Envelope(asker, target string) any {
 	e.Proof = nil
-	b, err := json.Marshal(struct {
+	return struct {
 		What          string
 		Asker, Target string
 		Command       remoteCommand `json:"Errand"` // this name and the text below are signed, so they stay
-	}{"tandem errand", asker, target, e})
-	if err != nil { // cannot happen: there are only texts and bytes
-		panic(err)
-	}
-	return b
-}
-
-func (e remoteCommand) verify(keys [][]byte, asker, target string) bool {
-	return protocol.Proves(keys, e.signed(asker, target), e.Proof)
+	}{"tandem errand", asker, target, e}
 }
 
 // commandServer runs the remote commands of other balancers. It is safe for concurrent use.
@@ -119,7 +110,7 @@ func (e *commandServer) challenge(asker string, body []byte, now time.Time) ([]b
 	switch {
 	case len(keys) == 0:
 		return nil, errors.New("this balancer has no balancer key, so it cannot authenticate commands from other balancers")
-	case !e.challenges.Good(q.Challenge, asker, now) || !q.verify(keys, asker, e.node):
+	case !e.challenges.Good(q.Challenge, asker, now) || !protocol.Proven(&q, keys, asker, e.node):
 		return json.Marshal(commandResult{Challenge: e.challenges.For(asker, now)})
 	}
 	return nil, nil
@@ -202,17 +193,18 @@ func runRemotely(ctx context.Context, members querier, by identity, node, what, 
 	q := remoteCommand{Do: what, Who: who[:min(len(who), maxWho)], ID: make([]byte, 16)}
 	rand.Read(q.ID)
 	for {
-		a, err := sendCommand(ctx, members, node, q)
+		var a commandResult
+		err := by.askSigned(&q, node, errOtherKey, func() (_ []byte, err error) {
+			a, err = sendCommand(ctx, members, node, q)
+			return a.Challenge, err
+		})
 		switch {
+		case errors.Is(err, errOtherKey):
+			return api.Reload{}, err
 		case errors.Is(err, membership.ErrUnknownMember):
 			return api.Reload{}, &api.Error{Message: node + " is not a live member", Remedy: "'tandem members' shows what gossip knows of it"}
 		case err != nil:
 			return api.Reload{}, &api.Error{Message: err.Error(), Remedy: fmt.Sprintf("'tandem timeline --node %s --kind order' shows the result; or run the command on %s itself", node, node)}
-		case len(a.Challenge) > 0 && q.Proof != nil:
-			return api.Reload{}, errOtherKey
-		case len(a.Challenge) > 0:
-			q.Challenge = a.Challenge
-			q.Proof = ed25519.Sign(by.key, q.signed(by.node, node))
 		case a.Refused != nil:
 			return api.Reload{}, a.Refused
 		case a.Done != nil:

@@ -122,8 +122,8 @@ func TestACommandNeedsTheBalancerKey(t *testing.T) {
 		if _, err := runRemotely(t.Context(), keyless, by, "lb2", cmdReload, "me"); err == nil || !strings.Contains(err.Error(), "no balancer key") || len(keyless.did) > 0 {
 			t.Errorf("a balancer without a key: %v, done %q", err, keyless.did)
 		}
-		good := remoteCommand{Do: cmdReload, Who: "me", ID: make([]byte, 16), Challenge: d.challenges.For("lb1", time.Now())}
-		good.Proof = ed25519.Sign(by.key, good.signed("lb1", "lb2"))
+		good := remoteCommand{Do: cmdReload, Who: "me", ID: make([]byte, 16)}
+		protocol.Sign(&good, d.challenges.For("lb1", time.Now()), by.key, "lb1", "lb2")
 		for name, change := range map[string]func(e *remoteCommand, asker, node *string){
 			"what is to be done": func(e *remoteCommand, _, _ *string) { e.Do = cmdMaintOn },
 			"who wants it":       func(e *remoteCommand, _, _ *string) { e.Who = "root" },
@@ -181,4 +181,13 @@ func FuzzRemoteCommand(f *testing.F) {
 			t.Fatalf("answered %s", b)
 		}
 	})
+}
+
+// Balancers of version 1.6 sign and check these bytes.
+func TestTheSignedBytesOfACommandStayTheSame(t *testing.T) {
+	const want = `{"What":"tandem errand","Asker":"lb1","Target":"lb2","Errand":{"do":"reload","who":"me","id":"Aw==","challenge":"AQ=="}}`
+	q := remoteCommand{Do: cmdReload, Who: "me", ID: []byte{3}, Challenge: []byte{1}, Proof: []byte{2}}
+	if got, _ := json.Marshal(q.Envelope("lb1", "lb2")); string(got) != want {
+		t.Errorf("the signature covers %s", got)
+	}
 }
