@@ -133,9 +133,7 @@ func (f *files) readPEM(t text, file string) (blocks []*pem.Block, ok bool) {
 	if len(data) <= maxPEMFile {
 		var lists [][]byte
 		data, lists = certchain.CutCRLs(data)
-		if text, err := textfile.Decode(data); err == nil { // other DER and PKCS #12 are explained below
-			data = text
-		}
+		data = textfile.Decode(data)
 		blocks, damaged = pemBlocks(data)
 		for _, der := range lists {
 			blocks = append(blocks, &pem.Block{Type: certchain.CRLBlock, Bytes: der})

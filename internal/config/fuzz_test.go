@@ -18,7 +18,7 @@ func FuzzParse(f *testing.F) {
 	f.Add("[[vip]]\naddress=1\n[vip]\n[vip.x]\nvip = \n'a'.\"b\" = '''x\ny'''\r\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		cfg, err := Parse("fuzz.toml", []byte(text), readTestKey)
-		decoded, _ := textfile.Decode([]byte(text))
+		decoded := textfile.Decode([]byte(text))
 		if err == nil {
 			if invalid := toml.Unmarshal(decoded, &map[string]any{}); invalid != nil {
 				t.Errorf("accepted what is not TOML: %v", invalid)

@@ -82,11 +82,8 @@ func (f *files) text(name string) ([]byte, error) {
 	if len(data) > maxNamedFile { // the file was cut
 		return data, err
 	}
-	text, binary := textfile.Decode(data)
-	if binary != nil {
-		return data, cmp.Or(err, binary)
-	}
-	return text, err
+	text := textfile.Decode(data)
+	return text, cmp.Or(err, textfile.Check(text))
 }
 
 // keyFile reads the keys from the file that t names; nil if it names none.

@@ -235,8 +235,8 @@ func readTree(file string, data []byte) (root *node, src *source, errs Errors) {
 	if len(data) > maxFile {
 		return nil, src, Errors{src.at(0, 0).error(fmt.Sprintf("larger than %d bytes", maxFile), "")}
 	}
-	data, err := textfile.Decode(data)
-	if err != nil {
+	data = textfile.Decode(data)
+	if err := textfile.Check(data); err != nil {
 		return nil, src, Errors{src.at(0, 0).error(err.Error(), "")}
 	}
 	src = newSource(file, data)

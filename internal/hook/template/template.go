@@ -384,7 +384,8 @@ func parse(source string) (*template.Template, error) {
 	if len(text) > maxSource {
 		return nil, fmt.Errorf("template: %s has more than %d bytes", source, maxSource)
 	}
-	if text, err = textfile.Decode(text); err != nil {
+	text = textfile.Decode(text)
+	if err := textfile.Check(text); err != nil {
 		return nil, fmt.Errorf("template: %s: %w", source, err)
 	}
 	return template.New(source).Funcs(functions).Option("missingkey=error").Parse(string(text))

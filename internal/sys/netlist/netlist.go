@@ -32,8 +32,8 @@ func Parse(file []byte) (all []netip.Prefix, err error) {
 	if len(file) > MaxBytes {
 		return nil, fmt.Errorf("it is larger than %d bytes", MaxBytes)
 	}
-	text, err := textfile.Decode(file)
-	if err != nil {
+	text := textfile.Decode(file)
+	if err := textfile.Check(text); err != nil {
 		return nil, err
 	}
 	lines := strings.ReplaceAll(string(text), "\r\n", "\n")

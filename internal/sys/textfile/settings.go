@@ -16,10 +16,7 @@ func HasSettings(path string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if text, err := Decode(data); err == nil {
-		data = text
-	}
-	for line := range bytes.Lines(data) {
+	for line := range bytes.Lines(Decode(data)) {
 		if line = bytes.TrimSpace(line); len(line) > 0 && line[0] != '#' {
 			return true, nil
 		}

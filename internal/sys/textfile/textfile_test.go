@@ -23,20 +23,20 @@ func TestAFileMeansTheSameHoweverItWasSaved(t *testing.T) {
 		"UTF-16, big":     in16(binary.BigEndian, want),
 		"old Mac":         "# Büro 🙂\rkey = 1\r",
 	} {
-		if got, err := Decode([]byte(saved)); err != nil || string(got) != want {
-			t.Errorf("%s: %q, %v", how, got, err)
+		if got := Decode([]byte(saved)); string(got) != want {
+			t.Errorf("%s: %q", how, got)
 		}
 	}
-	if got, err := Decode([]byte("\xff\xfe\x41")); err != nil || string(got) != "" { // cut in the middle of a character
-		t.Errorf("half a letter: %q, %v", got, err)
+	if got := Decode([]byte("\xff\xfe\x41")); string(got) != "\uFFFD" { // cut in the middle of a character
+		t.Errorf("half a letter: %q", got)
 	}
-	for _, same := range []string{"", "a\r\nb\r\n", "B\xfcro\n"} {
-		if got, err := Decode([]byte(same)); err != nil || string(got) != same {
-			t.Errorf("%q became %q, %v", same, got, err)
+	for _, same := range []string{"", "a", "a\r\nb\r\n", "B\xfcro\n"} {
+		if got := Decode([]byte(same)); string(got) != same {
+			t.Errorf("%q became %q", same, got)
 		}
 	}
-	if got, err := Decode([]byte("k\x00e\x00y\x00")); err != ErrZeros {
-		t.Errorf("UTF-16 without a mark: %q, %v", got, err)
+	if err := Check(Decode([]byte("k\x00e\x00y\x00"))); err != ErrZeros {
+		t.Errorf("UTF-16 without a mark: %v", err)
 	}
 }
 

@@ -545,8 +545,8 @@ func key(name string) string {
 // plainText decodes a text file, whatever its encoding and line ends. Bytes that are not UTF-8 stay unchanged, since
 // HAProxy and keepalived accept them in comments.
 func plainText(name string, data []byte) ([]byte, error) {
-	text, err := textfile.Decode(data)
-	if err != nil {
+	text := textfile.Decode(data)
+	if err := textfile.Check(text); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return text, nil
