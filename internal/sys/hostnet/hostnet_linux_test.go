@@ -153,3 +153,15 @@ func TestTheCostDoesNotGrowWithTheHost(t *testing.T) {
 		return err
 	})
 }
+
+func TestSourcesWithRoutesOfTheirOwnAreFound(t *testing.T) {
+	inHost(t, func(*hostnet.Link) error {
+		rule := netlink.NewRule()
+		rule.Table, rule.Src = 42, &net.IPNet{IP: net.IPv4(192, 168, 42, 0), Mask: net.CIDRMask(24, 32)}
+		err := netlink.RuleAdd(rule)
+		if got, want := hostnet.RuleSources(), []netip.Prefix{netip.MustParsePrefix("192.168.42.0/24")}; !slices.Equal(got, want) {
+			t.Errorf("%v, want %v", got, want)
+		}
+		return err
+	})
+}

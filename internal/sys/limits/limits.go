@@ -30,7 +30,7 @@ func Memory(root fs.FS) (lowest, free int64) {
 		lowest, free = valueOf(info, "MemTotal:")<<10, valueOf(info, "MemAvailable:")<<10
 	}
 	host := lowest
-	version, dirs := cgroups(root, "memory")
+	version, dirs := Cgroups(root, "self", "memory")
 	files := memoryFiles[version]
 	for _, dir := range dirs {
 		limit := host
@@ -50,7 +50,7 @@ func Memory(root fs.FS) (lowest, free int64) {
 // tasks returns the lowest limit on processes and threads together, and how many more can start now.
 func tasks(root fs.FS) (lowest, free int64) {
 	lowest, free = unlimited, unlimited
-	_, dirs := cgroups(root, "pids")
+	_, dirs := Cgroups(root, "self", "pids")
 	for _, dir := range dirs {
 		limit := numberOr(unlimited, read(root, dir, "pids.max"))
 		lowest, free = min(lowest, limit), min(free, limit-numberOr(0, read(root, dir, "pids.current")))
@@ -58,11 +58,11 @@ func tasks(root fs.FS) (lowest, free int64) {
 	return lowest, free
 }
 
-// cgroups returns the directories of the process's group for a controller, and of its parents. A container may see its
-// own group at the mount point, under the name that it has on the host.
-func cgroups(root fs.FS, controller string) (version int, dirs []string) {
+// Cgroups returns the directories of a process's group for a controller, and of its parents. pid may be "self". A container
+// may see its own group at the mount point, under the name that it has on the host.
+func Cgroups(root fs.FS, pid, controller string) (version int, dirs []string) {
 	version, mount, group := 2, "sys/fs/cgroup", ""
-	for line := range strings.Lines(read(root, "proc/self/cgroup")) {
+	for line := range strings.Lines(read(root, "proc", pid, "cgroup")) {
 		switch w := strings.SplitN(strings.TrimSpace(line), ":", 3); {
 		case len(w) < 3 || version == 1:
 		case slices.Contains(strings.Split(w[1], ","), controller):

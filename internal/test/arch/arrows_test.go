@@ -118,7 +118,7 @@ var parts = []part{
 	{"internal/tools/compare", imports("tools/importer lab sys/lazyregexp sys/plural"), "runs the old program and the new one side by side, from outside"},
 	{"internal/tools/demo", imports("lab lbcore tools/color tools/minilb"), "what it prints is observed from outside, never asked of the daemons"},
 	{"internal/tools/display", imports("admin/api admin/timeline admin/diagnose admin/status sys/plural tools/color tools/doctor tools/shortname"), "prints what balancers report, and decides nothing"},
-	{"internal/tools/doctor", imports("sys/hostnet sys/container sys/nft lbcore/check admin/diagnose admin/status"), "examines the machine and its backends; what a balancer reports is left to the diagnosis"},
+	{"internal/tools/doctor", imports("sys/hostnet sys/sockdiag sys/container sys/nft lbcore/check admin/diagnose admin/status"), "examines the machine and its backends; what a balancer reports is left to the diagnosis"},
 	{"internal/tools/doctor/collect", imports("sys/hostnet admin/api admin/diagnose admin/status agent config config/settings discovery/traefik tools/doctor lbcore/check"), "keeps the configuration and the agent out of the doctor"},
 	{"internal/tools/enroll", nil, "hands files to a machine that shows a token, and does not know what they are"},
 	{"internal/tools/importer", imports("election sys/netlist sys/textfile sys/lazyregexp config config/settings lbcore/check lbcore/option lbcore/password lbcore/route sys/iproute"), "writes what config reads, within the same limits"},

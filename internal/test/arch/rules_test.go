@@ -22,7 +22,8 @@ var ownership = []struct {
 	{"github.com/spf13/cobra", []string{"cmd/tandem"}, "flags are the command line's business"},
 	{"github.com/spf13/pflag", []string{"cmd/tandem"}, "flags are the command line's business"},
 	{"github.com/pelletier/go-toml", []string{"internal/config", "internal/test/configtest"}, "one place reads files; tests write them"},
-	{"github.com/prometheus", []string{"internal/admin/metrics"}, "one place counts for Prometheus, in a registry of its own"},
+	{"github.com/prometheus/procfs", []string{"internal/tools/doctor"}, "the doctor examines the host"},
+	{"github.com/prometheus/client_golang", []string{"internal/admin/metrics"}, "one place counts for Prometheus, in a registry of its own"},
 	{"github.com/quic-go/quic-go", []string{"lbcore/internal/h3", "lbcore/*_test.go", "internal/test/e2e", "internal/test/bench"}, "wrapped once; tests are clients"},
 	{"github.com/mdlayher/sdnotify", []string{"internal/daemon/keeper", "internal/agent", "cmd/tandem"}, "only what systemd starts talks to it"},
 }

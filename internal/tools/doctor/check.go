@@ -14,7 +14,7 @@ import (
 // checks lists all checks by subject.
 var checks = []func(Facts) []Finding{
 	configured, capabilities, interfaces, owners, clonedHosts, vrrp, ports, peers, paths, running, configurations,
-	clock, kernel, features, bareChecks, limits, managers, savedTables,
+	clock, kernel, features, bareChecks, resourceLimits, managers, savedTables,
 }
 
 // configured only warns, since a script may check a host before it sets it up.
@@ -270,7 +270,7 @@ func kernel(f Facts) (all []Finding) {
 // enoughFiles is a limit for open files that 10,000 clients do not reach. Each request needs two.
 const enoughFiles = 65536
 
-func limits(f Facts) (all []Finding) {
+func resourceLimits(f Facts) (all []Finding) {
 	if f.NoRing != "" {
 		all = append(all, Finding{
 			ID: "no-io-uring", Level: Note, What: f.NoRing + " refuses io_uring",

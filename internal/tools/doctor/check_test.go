@@ -69,7 +69,7 @@ func (f *Facts) group() *status.Group { return &f.Running.own().Groups[0] }
 func (f *Facts) peer() *status.NodeView { return &f.Running.Cluster.Nodes[1] }
 
 func listener(network, addr string) []Listener {
-	return []Listener{{network, netip.MustParseAddrPort(addr), "dockerd (process 7)", "1"}}
+	return []Listener{{network, netip.MustParseAddrPort(addr), "dockerd (process 7)", 1}}
 }
 
 var faults = []struct {
@@ -99,7 +99,7 @@ var faults = []struct {
 	{"address-taken", Error, served, func(f *Facts) { f.ARP[netip.MustParseAddr("192.168.42.11")] = []string{"02::7"} }, "02::7"},
 	{"same-name", Error, served, func(f *Facts) { f.group().Peers[0].Node = "lb1" }, "called lb1"},
 	{"same-mac", Error, healthy, func(f *Facts) {
-		f.Interfaces[1].MAC, f.Neighbours = "02:00:00:00:00:07", parseNeighbours("IP address HW type Flags HW address Mask Device\n192.168.42.12 0x1 0x2 02:00:00:00:00:07 * eth1\n")
+		f.Interfaces[1].MAC, f.Neighbours = "02:00:00:00:00:07", map[netip.Addr]string{netip.MustParseAddr("192.168.42.12"): "02:00:00:00:00:07"}
 	}, "192.168.42.12 has the MAC address of eth1"},
 	{"peer-without-address", Warning, healthy, func(f *Facts) { f.Wanted.NoAddress = []string{"lb2.example.com"} }, "lb2.example.com"},
 	{"vip-taken", Error, healthy, func(f *Facts) { f.ARP[vip], f.Wanted.Peers = []string{"02::1"}, nil }, "02::1"},

@@ -106,7 +106,7 @@ type Listener struct {
 	Network string // tcp or udp
 	Addr    netip.AddrPort
 	Process string // name and ID of its process; empty: not known
-	Inode   string
+	Inode   uint64
 }
 
 // Results of an attempt to connect to a peer's port.

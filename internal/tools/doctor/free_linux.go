@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mdlayher/packet"
 	"github.com/tandem-lb/tandem/internal/sys/container"
 )
 
@@ -96,7 +97,7 @@ func Taken(ctx context.Context, name string, addrs []netip.Addr, wait time.Durat
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	err = capture(ctx, ifi, unix.ETH_P_ARP, nil, func(fd int) { probe(ctx, fd, ifi, addrs) }, func(b []byte) {
+	err = capture(ctx, ifi, unix.ETH_P_ARP, nil, func(c *packet.Conn) { probe(ctx, c, ifi, addrs) }, func(b []byte) {
 		if _, addr, ok := parseARP(b); ok && slices.Contains(addrs, addr) && !slices.Contains(taken, addr) {
 			taken = append(taken, addr)
 		}

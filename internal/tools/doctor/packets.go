@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"net"
 	"net/netip"
-	"strings"
 )
 
 const arpLen = 28 // of a packet for Ethernet and IPv4 (RFC 826)
@@ -55,17 +54,4 @@ func parseVRRP(b []byte) (v VRRP, ok bool) {
 		v.Addrs = append(v.Addrs, netip.AddrFrom4([4]byte(p[4*i:4*i+4])))
 	}
 	return v, true
-}
-
-// parseNeighbours parses /proc/net/arp: address, type, flags, MAC, …
-func parseNeighbours(table string) map[netip.Addr]string {
-	all := map[netip.Addr]string{}
-	for line := range strings.Lines(table) {
-		if cells := strings.Fields(line); len(cells) > 3 {
-			if addr, err := netip.ParseAddr(cells[0]); err == nil {
-				all[addr] = cells[3]
-			}
-		}
-	}
-	return all
 }

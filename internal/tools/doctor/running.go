@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -37,7 +36,7 @@ func (r *Running) nameListeners(here []Listener) {
 	for i := range r.own().ForeignListeners {
 		foreign := &r.own().ForeignListeners[i]
 		for _, l := range here {
-			if l.Inode == fmt.Sprint(foreign.Inode) && l.Process != "" {
+			if l.Inode == uint64(foreign.Inode) && l.Process != "" {
 				foreign.Program = l.Process
 			}
 		}
