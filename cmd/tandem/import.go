@@ -20,6 +20,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/tools/compare"
 	"github.com/tandem-lb/tandem/internal/tools/display"
 	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
+	"github.com/tandem-lb/tandem/internal/tools/importer/report"
 )
 
 // maxImport limits a file to import, in bytes.
@@ -62,19 +64,19 @@ resolved from the file that contains them.`,
 					return err
 				}
 			}
-			var sources []importer.Source
+			var sources []draft.Source
 			for _, name := range args {
 				data, err := readBounded(name, maxImport)
 				if err != nil {
 					return err
 				}
-				sources = append(sources, importer.Source{Name: name, Data: data})
+				sources = append(sources, draft.Source{Name: name, Data: data})
 			}
 			here, err := os.Getwd()
 			if err != nil {
 				return err
 			}
-			o := importer.Options{
+			o := draft.Options{
 				Node: node, Glob: filepath.Glob, Getenv: os.LookupEnv, Dir: here, Replaceable: program.Replaceable,
 				ReadFile: func(name string) ([]byte, error) { return readBounded(name, netlist.MaxBytes) },
 			}
@@ -153,24 +155,24 @@ func loadText(text string) error {
 	}
 	defer os.RemoveAll(dir)
 	path := filepath.Join(dir, "tandem.toml")
-	if err = errors.Join(os.WriteFile(path, []byte(text), 0o600), importer.WriteTrialKeys(dir)); err == nil {
+	if err = errors.Join(os.WriteFile(path, []byte(text), 0o600), draft.WriteTrialKeys(dir)); err == nil {
 		_, err = config.Load(path)
 	}
 	return err
 }
 
-func placeOf(i importer.Item) string { return fmt.Sprintf("%s:%d", i.File, i.Line) }
+func placeOf(i report.Item) string { return fmt.Sprintf("%s:%d", i.File, i.Line) }
 
 // resolveAccepted returns the lines that --accept names, as the report writes them, and a warning for each other value.
-func resolveAccepted(report []importer.Item, given []string) (accepted, warnings []string) {
+func resolveAccepted(items []report.Item, given []string) (accepted, warnings []string) {
 	for _, at := range given {
 		colon := strings.LastIndexByte(at, ':')
-		files := filesCalled(report, at[:colon])
-		named := func(i importer.Item) bool { return i.NeedsAccept() && placeOf(i) == files[0]+at[colon:] }
+		files := filesCalled(items, at[:colon])
+		named := func(i report.Item) bool { return i.NeedsAccept() && placeOf(i) == files[0]+at[colon:] }
 		switch {
 		case len(files) != 1:
 			warnings = append(warnings, fmt.Sprintf("--accept %s has no effect: %d of the imported files have that name", at, len(files)))
-		case !slices.ContainsFunc(report, named):
+		case !slices.ContainsFunc(items, named):
 			warnings = append(warnings, fmt.Sprintf("--accept %s has no effect: that line does not need it", at))
 		default:
 			accepted = append(accepted, files[0]+at[colon:])
@@ -180,9 +182,9 @@ func resolveAccepted(report []importer.Item, given []string) (accepted, warnings
 }
 
 // filesCalled returns the file of a report to which a path leads, or else those whose paths end with it.
-func filesCalled(report []importer.Item, name string) []string {
+func filesCalled(items []report.Item, name string) []string {
 	var files []string
-	for _, i := range report {
+	for _, i := range items {
 		if i.File == name {
 			return []string{name}
 		}
@@ -201,9 +203,9 @@ func filesCalled(report []importer.Item, name string) []string {
 
 // checkAccepted returns an error if the new configuration lacks something important of its sources. So a script does
 // not use it by accident.
-func checkAccepted(report []importer.Item, accepted []string) error {
+func checkAccepted(items []report.Item, accepted []string) error {
 	var open, unserved, lost []string
-	for _, i := range report {
+	for _, i := range items {
 		switch at := placeOf(i); {
 		case slices.Contains(accepted, at):
 		case i.LetsIn:
@@ -244,8 +246,8 @@ func readBounded(name string, limit int) ([]byte, error) {
 	return data, err
 }
 
-func printImport(w io.Writer, report []importer.Item, accepted []string, all bool) error {
-	counts, blocking := map[string]int{}, 0
+func printImport(w io.Writer, items []report.Item, accepted []string, all bool) error {
+	counts, blocking := map[report.Verdict]int{}, 0
 	note := "" // consecutive lines with the same note share it
 	flushNote := func(next string) {
 		if note != "" && next != note {
@@ -253,13 +255,13 @@ func printImport(w io.Writer, report []importer.Item, accepted []string, all boo
 		}
 		note = next
 	}
-	for _, i := range report {
+	for _, i := range items {
 		counts[i.Became]++
 		mark := ""
 		if i.NeedsAccept() && !slices.Contains(accepted, placeOf(i)) {
 			mark = "  [needs --accept]"
 			blocking++
-		} else if i.Became == importer.Taken && !all {
+		} else if i.Became == report.Taken && !all {
 			continue
 		}
 		flushNote(i.Note)
@@ -270,6 +272,6 @@ func printImport(w io.Writer, report []importer.Item, accepted []string, all boo
 		}
 	}
 	flushNote("")
-	_, err := fmt.Fprintf(w, "%s taken, %d changed, %d left; %d to accept\n", plural.Count(counts[importer.Taken], "line"), counts[importer.Changed], counts[importer.Left], blocking)
+	_, err := fmt.Fprintf(w, "%s taken, %d changed, %d left; %d to accept\n", plural.Count(counts[report.Taken], "line"), counts[report.Changed], counts[report.Left], blocking)
 	return err
 }

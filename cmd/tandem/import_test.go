@@ -4,11 +4,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/report"
 )
 
 func TestAnImportThatServesLessFailsUntilItIsAccepted(t *testing.T) {
-	report := []importer.Item{{File: "haproxy.cfg", Line: 4, Unserved: true}, {File: "haproxy.cfg", Line: 9, LetsIn: true}}
+	report := []report.Item{{File: "haproxy.cfg", Line: 4, Unserved: true}, {File: "haproxy.cfg", Line: 9, LetsIn: true}}
 	err := checkAccepted(report, []string{"haproxy.cfg:9"})
 	if err == nil || !strings.Contains(err.Error(), "does not serve what haproxy.cfg:4 served") || strings.Contains(err.Error(), "lets in") {
 		t.Errorf("with one line accepted: %v", err)

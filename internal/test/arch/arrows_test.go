@@ -29,7 +29,7 @@ var parts = []part{
 	{"cmd/tandem", imports(`sys/netlist sys/program daemon/keeper daemon/keeper/children daemon/keeper/reload daemon/control daemon/proxy daemon/runner daemon/acme daemon/bgp daemon/ipc
 		daemon/apply daemon/apply/rollout
 		agent agent/witness admin/api admin/diagnose admin/status admin/web config config/settings hook hook/template lab lbcore/route tools/demo tools/doctor
-		tools/display tools/doctor/collect tools/setup tools/shortname tools/rehearse tools/importer tools/compare tools/webapp tools/color sys/profile
+		tools/display tools/doctor/collect tools/setup tools/shortname tools/rehearse tools/importer tools/importer/draft tools/importer/report tools/compare tools/webapp tools/color sys/profile
 		admin/timeline sys/container sys/textfile`), "flags and exit codes only: it starts what internal packages do"},
 	{"cmd/minilb", imports("tools/minilb lbcore membership vip"), "gives the example its flags, its port and its VIP"},
 	{"cmd/webapp", imports("tools/webapp"), "three lines around the app"},
@@ -115,13 +115,17 @@ var parts = []part{
 	{"internal/hook/template", imports("sys/textfile"), "knows what a template sees, and not where that comes from"},
 
 	{"internal/tools/color", nil, "colours in a terminal"},
-	{"internal/tools/compare", imports("tools/importer lab sys/lazyregexp sys/plural"), "runs the old program and the new one side by side, from outside"},
+	{"internal/tools/compare", imports("tools/importer tools/importer/draft tools/importer/haproxy tools/importer/report lab sys/lazyregexp sys/plural"), "runs the old program and the new one side by side, from outside"},
 	{"internal/tools/demo", imports("lab lbcore tools/color tools/minilb"), "what it prints is observed from outside, never asked of the daemons"},
 	{"internal/tools/display", imports("admin/api admin/timeline admin/diagnose admin/status sys/plural tools/color tools/doctor tools/shortname"), "prints what balancers report, and decides nothing"},
 	{"internal/tools/doctor", imports("sys/hostnet sys/sockdiag sys/container sys/nft lbcore/check admin/diagnose admin/status"), "examines the machine and its backends; what a balancer reports is left to the diagnosis"},
 	{"internal/tools/doctor/collect", imports("sys/hostnet admin/api admin/diagnose admin/status agent config config/settings discovery/traefik tools/doctor lbcore/check"), "keeps the configuration and the agent out of the doctor"},
 	{"internal/tools/enroll", nil, "hands files to a machine that shows a token, and does not know what they are"},
-	{"internal/tools/importer", imports("election sys/netlist sys/textfile sys/lazyregexp config config/settings lbcore/check lbcore/option lbcore/password lbcore/route sys/iproute"), "writes what config reads, within the same limits"},
+	{"internal/tools/importer", imports("sys/textfile election config config/settings lbcore/route tools/importer/draft tools/importer/haproxy tools/importer/keepalived tools/importer/report"), "puts the steps of an import in order; its tests read the results"},
+	{"internal/tools/importer/draft", imports("election sys/textfile config tools/importer/report"), "writes what config reads, within the same limits"},
+	{"internal/tools/importer/haproxy", imports("sys/netlist sys/lazyregexp config config/settings lbcore/check lbcore/option lbcore/password lbcore/route tools/importer/draft tools/importer/report"), "knows nothing of keepalived"},
+	{"internal/tools/importer/keepalived", imports("sys/lazyregexp sys/iproute config tools/importer/draft tools/importer/report"), "knows nothing of HAProxy's files"},
+	{"internal/tools/importer/report", imports("sys/lazyregexp"), "knows lines and verdicts, but no format"},
 	{"internal/tools/minilb", imports("election lbcore membership vip"), "an example to copy, so it needs only the public packages"},
 	{"internal/tools/rehearse", imports("admin/api admin/diagnose admin/status agent/httpprobe tools/color config/settings"), "gives commands as an operator does"},
 	{"internal/tools/setup", imports("admin/api admin/status config daemon/apply deploy/systemd sys/container sys/statefile sys/textfile tools/color tools/display tools/doctor tools/enroll"), "writes files as apply does, and starts nothing"},

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/haproxy"
 )
 
 // check is the beginning of a check that a server got. One that only connects is not seen: HAProxy ends it before the
@@ -47,7 +47,7 @@ func (m *mock) checksOf(server string) []check {
 const greetAfter = 150 * time.Millisecond
 
 // greetingOf returns what a server says first.
-func greetingOf(s *importer.TestServer) string {
+func greetingOf(s *haproxy.TestServer) string {
 	switch {
 	case s.Check == "smtpchk":
 		return "220 mock\r\n"
@@ -62,7 +62,7 @@ func greetingOf(s *importer.TestServer) string {
 
 // begin returns the first bytes that a client sends, and leaves them in r. It greets a client that waits, and
 // HAProxy's check of MySQL, which sends its login before it reads the greeting.
-func begin(c net.Conn, r *bufio.Reader, s *importer.TestServer) []byte {
+func begin(c net.Conn, r *bufio.Reader, s *haproxy.TestServer) []byte {
 	if greeting := greetingOf(s); greeting != "" && (waits(c, r) || s.Check == "mysql-check" && sentMySQLLogin(r)) {
 		io.WriteString(c, greeting)
 	}
@@ -86,7 +86,7 @@ func waits(c net.Conn, r *bufio.Reader) bool {
 }
 
 // serveCheck answers a check that is not HTTP.
-func (m *mock) serveCheck(c net.Conn, r *bufio.Reader, first []byte, k link, s *importer.TestServer) {
+func (m *mock) serveCheck(c net.Conn, r *bufio.Reader, first []byte, k link, s *haproxy.TestServer) {
 	if len(first) == 0 {
 		if k.tls {
 			m.recordCheck(k, check{})

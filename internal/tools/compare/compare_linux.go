@@ -20,6 +20,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/haproxy"
 )
 
 const (
@@ -70,7 +71,7 @@ func Run(ctx context.Context, o Options) (Report, error) {
 
 // comparison is the state of one Run.
 type comparison struct {
-	plan     *importer.TestPlan
+	plan     *haproxy.TestPlan
 	old, now *side
 	settled  time.Time // from then on both programs should have found their servers
 	report   Report
@@ -128,7 +129,7 @@ func (c *comparison) run(ctx context.Context, limit time.Duration) error {
 	}
 	for _, at := range c.old.listening() { // also where the plan has not understood a bind
 		if !slices.ContainsFunc(first, func(q question) bool { return covers(at, q.To) }) {
-			first = append(first, question{TestRequest: importer.TestRequest{Method: "GET", Host: "nobody.invalid", Path: "/"}.At(at)})
+			first = append(first, question{TestRequest: haproxy.TestRequest{Method: "GET", Host: "nobody.invalid", Path: "/"}.At(at)})
 		}
 	}
 	outcomes := c.askAll(ctx, first, began.Add(limit*2/5))
@@ -186,8 +187,8 @@ func (c *comparison) comparePorts() {
 }
 
 // servers returns all servers by their names in the report.
-func (c *comparison) servers() map[string]*importer.TestServer {
-	servers := map[string]*importer.TestServer{}
+func (c *comparison) servers() map[string]*haproxy.TestServer {
+	servers := map[string]*haproxy.TestServer{}
 	for at, s := range c.plan.Servers {
 		servers[at.String()] = s
 	}
@@ -278,7 +279,7 @@ func (c *comparison) askUntilCertain(ctx context.Context, q question) outcome {
 
 // source gives each question of a stranger an address of its own, if the frontend limits what one address may do.
 func (c *comparison) source(q question) netip.Addr {
-	if !q.Bind.Limited || q.From != importer.Stranger4 && q.From != importer.Stranger6 {
+	if !q.Bind.Limited || q.From != haproxy.Stranger4 && q.From != haproxy.Stranger6 {
 		return q.From
 	}
 	c.mu.Lock()
@@ -316,11 +317,11 @@ func (c *comparison) askBoth(ctx context.Context, q question, before *outcome) o
 // followUp returns more questions for each result at each bind. served has one outcome for each backend that both programs reach.
 func (c *comparison) followUp(first []outcome) (next []question, served []outcome) {
 	type key struct {
-		bind   importer.TestBind
+		bind   haproxy.TestBind
 		result string
 	}
-	seen, best := map[key]bool{}, map[importer.TestBind]int{}
-	var binds []importer.TestBind
+	seen, best := map[key]bool{}, map[haproxy.TestBind]int{}
+	var binds []haproxy.TestBind
 	for i, o := range first {
 		if k, known := best[o.Bind]; !known {
 			best[o.Bind], binds = i, append(binds, o.Bind)

@@ -19,6 +19,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
+	"github.com/tandem-lb/tandem/internal/tools/importer/report"
 )
 
 // tandemVar names an environment variable with the path of the program to compare with. The process that built
@@ -73,7 +75,7 @@ func cheapHash(password string) (string, error) {
 // sameInBoth imports a file of HAProxy, and wants the same responses from both programs.
 func sameInBoth(t *testing.T, text string) (o Options, requests int) {
 	t.Helper()
-	o = Options{Sources: []importer.Source{{Name: "haproxy.cfg", Data: []byte(text)}}, Tandem: os.Getenv(tandemVar)}
+	o = Options{Sources: []draft.Source{{Name: "haproxy.cfg", Data: []byte(text)}}, Tandem: os.Getenv(tandemVar)}
 	o.Import.ReadFile = os.ReadFile
 	became, err := importer.Import(o.Sources, o.Import)
 	if err != nil {
@@ -91,7 +93,7 @@ func TestWhatDiffersIsSeen(t *testing.T) {
 	needBoth(t)
 	text := head + "frontend f\n bind :8080\n default_backend a\nbackend a\n server s 10.0.0.1:80\n"
 	elsewhere := filepath.Join(t.TempDir(), "haproxy.cfg") // as in /etc/haproxy, asked for from another directory
-	o := Options{Sources: []importer.Source{{Name: elsewhere, Data: []byte(text)}}, Import: importer.Options{Dir: t.TempDir()}, Tandem: os.Getenv(tandemVar), TOML: `
+	o := Options{Sources: []draft.Source{{Name: elsewhere, Data: []byte(text)}}, Import: draft.Options{Dir: t.TempDir()}, Tandem: os.Getenv(tandemVar), TOML: `
 [[frontend]]
 listen = "0.0.0.0:8080"
 [[frontend.rule]]
@@ -131,7 +133,7 @@ func TestVisitorsWithHAProxysCookieKeepTheirServer(t *testing.T) {
 func TestQuestionsWithoutTimeAreListedAndAreNoDifferences(t *testing.T) {
 	needBoth(t)
 	text := head + "listen web\n bind :8080\n server a 10.0.0.1:80\n"
-	o := Options{Sources: []importer.Source{{Name: "haproxy.cfg", Data: []byte(text)}}, Tandem: os.Getenv(tandemVar), limit: time.Nanosecond}
+	o := Options{Sources: []draft.Source{{Name: "haproxy.cfg", Data: []byte(text)}}, Tandem: os.Getenv(tandemVar), limit: time.Nanosecond}
 	o.TOML = "[[frontend]]\nlisten = \"0.0.0.0:8080\"\n[[frontend.rule]]\nstatus = 403\n[control]\nstatus = \"127.0.0.1:1936\"\n"
 	if got, err := Run(t.Context(), o); err != nil || len(got.Differences) > 0 || !strings.Contains(printed(got), "left no time") {
 		t.Errorf("%v\n%s", err, printed(got))
@@ -228,13 +230,13 @@ func compareRandomFile(t *testing.T, seed int64) {
 func wholeFile(t *testing.T, rng *rand.Rand) Options {
 	t.Helper()
 	for range 100 {
-		o := Options{Sources: []importer.Source{{Name: "haproxy.cfg", Data: []byte(someFile(rng))}}, Import: importer.Options{ReadFile: os.ReadFile, Hash: cheapHash}, Tandem: os.Getenv(tandemVar)}
+		o := Options{Sources: []draft.Source{{Name: "haproxy.cfg", Data: []byte(someFile(rng))}}, Import: draft.Options{ReadFile: os.ReadFile, Hash: cheapHash}, Tandem: os.Getenv(tandemVar)}
 		r, err := importer.Import(o.Sources, o.Import)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !slices.ContainsFunc(r.Report, func(i importer.Item) bool {
-			return i.Became == importer.Left || strings.Contains(i.Note, "may get their status")
+		if !slices.ContainsFunc(r.Report, func(i report.Item) bool {
+			return i.Became == report.Left || strings.Contains(i.Note, "may get their status")
 		}) {
 			o.TOML = r.TOML
 			return o

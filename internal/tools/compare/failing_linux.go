@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/haproxy"
 )
 
 // The servers that fail their checks. They still respond to requests, so that only the check can keep clients away.
@@ -31,7 +31,7 @@ const (
 	noServer      = "no server"
 )
 
-func (m *mock) failsCheck(s *importer.TestServer) bool {
+func (m *mock) failsCheck(s *haproxy.TestServer) bool {
 	failing := m.failing.Load()
 	return failing == allFail || failing == regularFail && !s.Backup
 }
@@ -68,7 +68,7 @@ func (c *comparison) compareFailingChecks(ctx context.Context, served []outcome)
 
 // failChecks makes servers fail their checks. It repeats each question until both programs have stopped using them, or
 // have had the time for it.
-func (c *comparison) failChecks(ctx context.Context, which int32, how string, questions []question, servers map[string]*importer.TestServer, wait time.Duration) {
+func (c *comparison) failChecks(ctx context.Context, which int32, how string, questions []question, servers map[string]*haproxy.TestServer, wait time.Duration) {
 	c.old.mock.failing.Store(which)
 	c.now.mock.failing.Store(which)
 	end := time.Now().Add(wait)
@@ -99,7 +99,7 @@ func (c *comparison) failChecks(ctx context.Context, which int32, how string, qu
 }
 
 // responders says what kinds of servers get a request that is repeated a few times.
-func (s *side) responders(ctx context.Context, q question, servers map[string]*importer.TestServer) string {
+func (s *side) responders(ctx context.Context, q question, servers map[string]*haproxy.TestServer) string {
 	kinds := map[string]bool{}
 	for range samples {
 		switch got := s.request(ctx, q).got; {

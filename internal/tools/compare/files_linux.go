@@ -11,18 +11,20 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
+	"github.com/tandem-lb/tandem/internal/tools/importer/haproxy"
 )
 
 // files are the copies of both configurations with which the programs run. The copies reach nothing outside the lab:
 // Unix sockets and logs are files that the whole system sees.
 type files struct {
 	dir         string
-	sockets     []importer.Socket
+	sockets     []haproxy.Socket
 	authorities *authorities
 }
 
-func newFiles(dir string, plan *importer.TestPlan) (f files, err error) {
-	slices.SortStableFunc(plan.Sockets, func(a, b importer.Socket) int { return len(b.New) - len(a.New) }) // one path may begin with another
+func newFiles(dir string, plan *haproxy.TestPlan) (f files, err error) {
+	slices.SortStableFunc(plan.Sockets, func(a, b haproxy.Socket) int { return len(b.New) - len(a.New) }) // one path may begin with another
 	f = files{dir: dir, sockets: plan.Sockets}
 	f.authorities, err = newAuthorities(dir, plan.Authorities)
 	return f, err
@@ -94,7 +96,7 @@ func (f files) writeTandem(text string) (name string, err error) {
 		text += "\n" + control
 	}
 	text = strings.Replace(text, control, control+fmt.Sprintf("socket = %q\n", f.ready("new")), 1)
-	if err := importer.WriteTrialKeys(f.dir); err != nil {
+	if err := draft.WriteTrialKeys(f.dir); err != nil {
 		return "", err
 	}
 	name = filepath.Join(f.dir, "tandem.toml")
@@ -114,7 +116,7 @@ func unprivileged(data []byte) []byte {
 	section := ""
 	for line := range bytes.Lines(data) {
 		if words := strings.Fields(string(line)); len(words) > 0 {
-			if importer.BeginsSection(words[0]) {
+			if haproxy.BeginsSection(words[0]) {
 				section = words[0]
 			}
 			if section == "program" || words[0] == "log" || section == "global" && slices.Contains(privilegedLines, words[0]) {

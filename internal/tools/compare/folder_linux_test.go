@@ -16,6 +16,8 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
+	"github.com/tandem-lb/tandem/internal/tools/importer/report"
 )
 
 var folder = flag.String("folder", "", "import and compare each *.cfg in this folder, and count those that are alike")
@@ -59,13 +61,13 @@ var (
 
 func compareFile(t *testing.T, name string, all []string) (result, why string) {
 	dir := t.TempDir()
-	o := Options{Import: importer.Options{ReadFile: os.ReadFile, Glob: filepath.Glob, Getenv: os.LookupEnv, Hash: cheapHash}, Tandem: os.Getenv(tandemVar), adapt: modern}
-	read := func(name string) importer.Source {
+	o := Options{Import: draft.Options{ReadFile: os.ReadFile, Glob: filepath.Glob, Getenv: os.LookupEnv, Hash: cheapHash}, Tandem: os.Getenv(tandemVar), adapt: modern}
+	read := func(name string) draft.Source {
 		data, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return importer.Source{Name: filepath.Join(dir, filepath.Base(name)), Data: withStandIns(t, dir, data)}
+		return draft.Source{Name: filepath.Join(dir, filepath.Base(name)), Data: withStandIns(t, dir, data)}
 	}
 	own := read(name)
 	if project, _, is := strings.Cut(filepath.Base(name), "--"); is && !hasDefaults.Match(own.Data) {
@@ -94,7 +96,7 @@ func compareFile(t *testing.T, name string, all []string) (result, why string) {
 	switch {
 	case len(r.Differences) > 0:
 		for _, i := range became.Report {
-			if i.Became == importer.Left {
+			if i.Became == report.Left {
 				fmt.Fprintf(&text, "left: %s: %s\n", i.Text, i.Note)
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/haproxy"
 )
 
 const (
@@ -68,7 +68,7 @@ func (c *comparison) waysToSameHosts(first []outcome) map[string][]question {
 }
 
 // strangers has the clients that no line of a file names.
-var strangers = netip.PrefixFrom(importer.Stranger4, 16)
+var strangers = netip.PrefixFrom(haproxy.Stranger4, 16)
 
 // hostsOf lists the hosts of a section's servers.
 func (c *comparison) hostsOf(section string) string {
@@ -84,7 +84,7 @@ func (c *comparison) hostsOf(section string) string {
 // strays returns how many clients meet more than one host when each of them asks all the questions.
 func (s *side) strays(ctx context.Context, questions []question) (n int) {
 	for i := range hashedClients {
-		from := importer.Stranger4.As4()
+		from := haproxy.Stranger4.As4()
 		from[2], from[3] = 255, byte(1+i)
 		hosts := map[netip.Addr]bool{}
 		for _, q := range questions {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
 )
 
 func TestAClientThatMeetsAnotherHostAtOnePortIsNoticed(t *testing.T) {
@@ -16,7 +17,7 @@ func TestAClientThatMeetsAnotherHostAtOnePortIsNoticed(t *testing.T) {
 	for name, weight := range map[string]string{"imported": "", "spoilt": " weight=1"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			o := Options{Tandem: os.Getenv(tandemVar), Sources: []importer.Source{{Name: "haproxy.cfg", Data: []byte(file)}}, limit: time.Hour}
+			o := Options{Tandem: os.Getenv(tandemVar), Sources: []draft.Source{{Name: "haproxy.cfg", Data: []byte(file)}}, limit: time.Hour}
 			became, err := importer.Import(o.Sources, o.Import)
 			if err != nil {
 				t.Fatal(err)

@@ -27,7 +27,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
-	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/haproxy"
 )
 
 // markHeader tells questions from checks. Its value is a number, and the status and media type of the response.
@@ -37,7 +37,7 @@ const markHeader = "X-Compare"
 // a PROXY header, and gives checks what they expect.
 type mock struct {
 	host        *lab.Host
-	plan        *importer.TestPlan
+	plan        *haproxy.TestPlan
 	authorities *authorities
 	untrusted   atomic.Bool  // servers show a certificate that nobody has signed
 	failing     atomic.Int32 // which servers fail their checks: see failsCheck
@@ -70,7 +70,7 @@ type received struct {
 	body           string
 }
 
-func newMock(h *lab.Host, plan *importer.TestPlan, trust *authorities, socket func(n int) string) (*mock, error) {
+func newMock(h *lab.Host, plan *haproxy.TestPlan, trust *authorities, socket func(n int) string) (*mock, error) {
 	m := &mock{host: h, plan: plan, authorities: trust, received: map[string]*received{}, checks: map[string][]check{}}
 	for i, s := range plan.Sockets {
 		l, err := net.Listen("unix", socket(i))
@@ -167,7 +167,7 @@ func (m *mock) take(mark string) *received {
 	return r
 }
 
-func (m *mock) serve(l net.Listener, name string, s *importer.TestServer) {
+func (m *mock) serve(l net.Listener, name string, s *haproxy.TestServer) {
 	for {
 		c, err := l.Accept()
 		if err != nil {
@@ -185,7 +185,7 @@ func (m *mock) serve(l net.Listener, name string, s *importer.TestServer) {
 var requestLine = lazyregexp.New(`^[A-Z-]+ (/|\* HTTP/|https?://|\S+ HTTP/)`)
 
 // serveConn serves one connection. Each has one request, so that a change of the servers shows in the next one.
-func (m *mock) serveConn(c net.Conn, k link, s *importer.TestServer) {
+func (m *mock) serveConn(c net.Conn, k link, s *haproxy.TestServer) {
 	defer c.Close()
 	c.SetDeadline(time.Now().Add(time.Minute))
 	r := bufio.NewReader(c)
@@ -220,7 +220,7 @@ func (m *mock) serveConn(c net.Conn, k link, s *importer.TestServer) {
 	}
 }
 
-func (m *mock) tlsConfig(s *importer.TestServer) *tls.Config {
+func (m *mock) tlsConfig(s *haproxy.TestServer) *tls.Config {
 	return &tls.Config{
 		SessionTicketsDisabled: true, ClientAuth: map[bool]tls.ClientAuthType{true: tls.RequestClientCert}[s.AsksForCertificate], NextProtos: []string{"http/1.1", "h2"},
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
@@ -232,7 +232,7 @@ func (m *mock) tlsConfig(s *importer.TestServer) *tls.Config {
 	}
 }
 
-func (m *mock) serveHTTP1(c net.Conn, r *bufio.Reader, k link, s *importer.TestServer) {
+func (m *mock) serveHTTP1(c net.Conn, r *bufio.Reader, k link, s *haproxy.TestServer) {
 	q, err := http.ReadRequest(r)
 	if err != nil {
 		return
@@ -248,7 +248,7 @@ func (m *mock) serveHTTP1(c net.Conn, r *bufio.Reader, k link, s *importer.TestS
 	a.Write(c)
 }
 
-func (m *mock) serveHTTP2(c net.Conn, k link, s *importer.TestServer) {
+func (m *mock) serveHTTP2(c net.Conn, k link, s *haproxy.TestServer) {
 	ended := make(chan struct{})
 	server := http.Server{
 		Protocols: new(http.Protocols),
@@ -299,7 +299,7 @@ var page = strings.Repeat("This is the page of a server.\n", 100)
 var appCookies = []string{"app=1; Path=/", "other=2"}
 
 // respond records a request, and returns its response.
-func (m *mock) respond(q *http.Request, k link, s *importer.TestServer) (status int, header http.Header, body string) {
+func (m *mock) respond(q *http.Request, k link, s *haproxy.TestServer) (status int, header http.Header, body string) {
 	sent, _ := io.ReadAll(io.LimitReader(q.Body, 1<<20)) // a part differs from the whole
 	if q.Host != "" {
 		q.Header.Set("Host", q.Host)

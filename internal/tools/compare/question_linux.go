@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/haproxy"
 )
 
 // question is a request with all that is special about it.
 type question struct {
-	importer.TestRequest
+	haproxy.TestRequest
 	how     string // says what is special, for the report
 	kind    kind
 	headers [][2]string
@@ -75,7 +75,7 @@ func (q question) String() string {
 
 func userOf(authorization string) string {
 	user, password, _ := (&http.Request{Header: http.Header{"Authorization": {authorization}}}).BasicAuth()
-	if password == importer.WrongPassword {
+	if password == haproxy.WrongPassword {
 		return user + " with a wrong password"
 	}
 	return cmp.Or(user, "a user")
@@ -100,7 +100,7 @@ var browserHeaders = [][2]string{
 var forwardedHeaders = [][2]string{{"X-Forwarded-For", "192.0.2.9"}, {"X-Forwarded-Proto", "https"}, {"X-Forwarded-Host", "front.invalid"}, {"Forwarded", "for=192.0.2.9"}}
 
 // followUps returns more questions about a request whose result is known. served says that a server got it.
-func followUps(base question, served bool, plan *importer.TestPlan) (all []question) {
+func followUps(base question, served bool, plan *haproxy.TestPlan) (all []question) {
 	add := func(how string, change func(q *question)) {
 		q := base
 		q.how = how

@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/sys/plural"
-	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
 )
 
 // Options are what Run compares.
 type Options struct {
-	Sources []importer.Source
-	Import  importer.Options
+	Sources []draft.Source
+	Import  draft.Options
 	TOML    string // what the sources became
 	Tandem  string // the program to compare with; empty: this one
 

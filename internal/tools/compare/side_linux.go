@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
-	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/haproxy"
 )
 
 // side is one of the two programs with its servers.
@@ -52,7 +52,7 @@ func (l *tailBuffer) String() string {
 }
 
 // start starts the program in a host of its own.
-func (s *side) start(l *lab.Lab, addr netip.Prefix, plan *importer.TestPlan, socket func(int) string, c lab.Command) (err error) {
+func (s *side) start(l *lab.Lab, addr netip.Prefix, plan *haproxy.TestPlan, socket func(int) string, c lab.Command) (err error) {
 	if s.host, err = l.Host(strings.ToLower(s.name), addr); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
 )
 
 // wholeSite uses much of what the import takes over. DIR stands for a directory with its files.
@@ -128,8 +129,8 @@ func site(t *testing.T) (o Options, dir string) {
 	standInCertificate(t, dir)
 	writeFile(t, dir, "403.http", "HTTP/1.0 403 Forbidden\r\nContent-Type: text/html\r\n\r\n<p>Not for you.</p>\n")
 	o = Options{
-		Sources: []importer.Source{{Name: "haproxy.cfg", Data: []byte(strings.ReplaceAll(wholeSite, "DIR", dir))}},
-		Import:  importer.Options{ReadFile: os.ReadFile, Hash: cheapHash}, Tandem: os.Getenv(tandemVar),
+		Sources: []draft.Source{{Name: "haproxy.cfg", Data: []byte(strings.ReplaceAll(wholeSite, "DIR", dir))}},
+		Import:  draft.Options{ReadFile: os.ReadFile, Hash: cheapHash}, Tandem: os.Getenv(tandemVar),
 		limit: time.Hour, // a busy machine must not drop questions
 	}
 	became, err := importer.Import(o.Sources, o.Import)
@@ -190,7 +191,7 @@ func TestEachSpoilingIsNoticed(t *testing.T) {
 
 func TestWhatIsNotAskedIsListed(t *testing.T) {
 	needBoth(t)
-	o := Options{Tandem: os.Getenv(tandemVar), Sources: []importer.Source{{Name: "haproxy.cfg", Data: []byte(head +
+	o := Options{Tandem: os.Getenv(tandemVar), Sources: []draft.Source{{Name: "haproxy.cfg", Data: []byte(head +
 		"frontend f\n bind :80\n bind unix@/nowhere/f.sock\n use_backend night if { date lt 0 }\n default_backend day\n" +
 		"backend day\n server a 10.0.0.1:80\nbackend night\n server a 10.0.0.2:80\n")}}}
 	became, err := importer.Import(o.Sources, o.Import)

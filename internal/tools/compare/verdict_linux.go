@@ -8,12 +8,12 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/importer/haproxy"
 )
 
 // verdict collects how two answers differ.
 type verdict struct {
-	plan     *importer.TestPlan
+	plan     *haproxy.TestPlan
 	volatile []string // headers whose values change with each request in both programs
 	what     []string
 	intended []string

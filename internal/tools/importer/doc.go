@@ -4,8 +4,7 @@
 // The output always passes 'tandem check'. Package config parses it. Parts that it refuses, such as an address used by
 // two frontends or a timeout out of range, are removed and reported until the rest is valid. Nothing is guessed that
 // could send traffic to other places than before. A line without a counterpart is left out, and never silently
-// approximated. Unless that is known to be harmless, the user must accept it: see [Item.NeedsAccept].
+// approximated. Unless that is known to be harmless, the user must accept it: see [report.Item.NeedsAccept].
 //
-//	haproxy.cfg, keepalived.conf ──► directives with their lines ──► blocks of TOML with the
-//	lines that they come from ──► checked, repaired ──► text and report
+// The packages haproxy and keepalived read their files into a draft, and package report keeps the verdict on each line.
 package importer

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
 )
 
 func TestOnMarkedUpBecomesFailbackWhereOneServerIsInUse(t *testing.T) {
@@ -21,7 +22,7 @@ func TestOnMarkedUpBecomesFailbackWhereOneServerIsInUse(t *testing.T) {
 		first: "",
 		" server a 10.0.0.1:3306 check\n" + backups + " stick-table type ip size 1\n stick on dst\n": "never",
 	} {
-		r, err := Import([]Source{{"haproxy.cfg", []byte("listen db\n mode tcp\n bind :3306\n" + servers)}}, Options{ReadFile: noFile})
+		r, err := Import([]draft.Source{{Name: "haproxy.cfg", Data: []byte("listen db\n mode tcp\n bind :3306\n" + servers)}}, draft.Options{ReadFile: noFile})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,7 +53,7 @@ func TestTheImportKeepsHowBackupsAreUsed(t *testing.T) {
 		{"keepalived.conf", virtual + " sorry_server_inhibit\n}\n", "", true},
 		{"keepalived.conf", virtual + " inhibit_on_failure\n}\n", "", true},
 	} {
-		r, err := Import([]Source{{tc.file, []byte(tc.text)}}, Options{ReadFile: noFile})
+		r, err := Import([]draft.Source{{Name: tc.file, Data: []byte(tc.text)}}, draft.Options{ReadFile: noFile})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -4,6 +4,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
+	"github.com/tandem-lb/tandem/internal/tools/importer/haproxy"
+	"github.com/tandem-lb/tandem/internal/tools/importer/report"
 )
 
 const httpDefaults = "defaults\n mode http\n"
@@ -17,7 +21,7 @@ type meaning struct {
 func checkMeanings(t *testing.T, all []meaning) {
 	t.Helper()
 	for _, m := range all {
-		r, err := Import([]Source{{"haproxy.cfg", []byte(m.file)}}, Options{ReadFile: noFile})
+		r, err := Import([]draft.Source{{Name: "haproxy.cfg", Data: []byte(m.file)}}, draft.Options{ReadFile: noFile})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -53,7 +57,7 @@ func TestHeadersBecomeFilters(t *testing.T) {
 		return httpDefaults + "listen web\n bind :80\n" + lines + "\n server a 10.0.0.1:80\n"
 	}
 	const https = `set_request_headers = ["X-Forwarded-Proto: https"]`
-	none := []string{filterHead}
+	none := []string{draft.FilterHead}
 	checkMeanings(t, []meaning{
 		{file("http-request add-header X-A b if { req.hdr_cnt(X-A) eq 0 }"), []string{`not_header = ["X-A"]`, `add_request_headers = ["X-A: b"]`}, nil},
 		{file("acl none hdr_cnt(X-A) 0\n http-request set-header X-B b if !none"), []string{"\n" + `header = ["X-A"]`}, nil},
@@ -103,11 +107,11 @@ func TestWhatIsNoLongerServedIsMarked(t *testing.T) {
 		"backend unused\n server b sockpair@3":         false,
 		"listen off\n disabled\n bind /run/other.sock": false,
 	} {
-		r, err := Import([]Source{{"haproxy.cfg", []byte(httpDefaults + web + lines + "\n")}}, Options{ReadFile: noFile})
+		r, err := Import([]draft.Source{{Name: "haproxy.cfg", Data: []byte(httpDefaults + web + lines + "\n")}}, draft.Options{ReadFile: noFile})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := slices.ContainsFunc(r.Report, func(i Item) bool { return i.Unserved }); got != want {
+		if got := slices.ContainsFunc(r.Report, func(i report.Item) bool { return i.Unserved }); got != want {
 			t.Errorf("unserved is %v for %q\n%s", got, lines, written(r))
 		}
 	}
@@ -126,10 +130,10 @@ func TestClientsKeepTheirServers(t *testing.T) {
 }
 
 func TestAFrontendThatEndsTLSKeepsItsDefaultPool(t *testing.T) {
-	b := newBuilder(Options{ReadFile: noFile})
-	b.haproxy([]Source{{"haproxy.cfg", []byte("frontend f\n bind :443 ssl crt /site.pem\n use_backend web if HTTP\n default_backend other\nbackend web\nbackend other\n")}})
-	text, _ := b.text()
-	if became, _ := b.lastResult(position{file: "haproxy.cfg", line: 3}); became != Left || strings.Contains(text, "plain_pool") || !strings.Contains(text, `pool = "other"`) {
+	b := draft.New(draft.Options{ReadFile: noFile})
+	haproxy.Read(b, []draft.Source{{Name: "haproxy.cfg", Data: []byte("frontend f\n bind :443 ssl crt /site.pem\n use_backend web if HTTP\n default_backend other\nbackend web\nbackend other\n")}})
+	text, _ := b.Text()
+	if became, _ := b.LastResult(report.Position{File: "haproxy.cfg", Line: 3}); became != report.Left || strings.Contains(text, "plain_pool") || !strings.Contains(text, `pool = "other"`) {
 		t.Errorf("the route is %s in\n%s", became, text)
 	}
 }
@@ -145,11 +149,11 @@ func TestMaxlifeWithoutAUnitIsInSeconds(t *testing.T) {
 // checkNote requires that the note of a changed line has this text, or that none has it.
 func checkNote(t *testing.T, file, text string, want bool) {
 	t.Helper()
-	r, err := Import([]Source{{"haproxy.cfg", []byte(file)}}, Options{ReadFile: noFile})
+	r, err := Import([]draft.Source{{Name: "haproxy.cfg", Data: []byte(file)}}, draft.Options{ReadFile: noFile})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := slices.ContainsFunc(r.Report, func(i Item) bool { return i.Became == Changed && strings.Contains(i.Note, text) }); got != want {
+	if got := slices.ContainsFunc(r.Report, func(i report.Item) bool { return i.Became == report.Changed && strings.Contains(i.Note, text) }); got != want {
 		t.Errorf("%q is reported: %v, want %v, for\n%s\n%s", text, got, want, file, written(r))
 	}
 }

@@ -6,10 +6,11 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
 )
 
 // manyPools has a frontend with a line for each of n backends. line has the backend's number as its argument.
-func manyPools(n int, mode, first, line string) []Source {
+func manyPools(n int, mode, first, line string) []draft.Source {
 	var b strings.Builder
 	fmt.Fprintf(&b, "defaults\n mode %s\nfrontend f\n bind :80\n default_backend b0\n%s\n", mode, first)
 	for i := range n {
@@ -18,7 +19,7 @@ func manyPools(n int, mode, first, line string) []Source {
 	for i := range n {
 		fmt.Fprintf(&b, "backend b%d\n server s 10.0.%d.%d:80\n", i, i/250, i%250+1)
 	}
-	return []Source{{"haproxy.cfg", []byte(b.String())}}
+	return []draft.Source{{Name: "haproxy.cfg", Data: []byte(b.String())}}
 }
 
 const (
@@ -29,7 +30,7 @@ const (
 func TestThousandsOfPoolsAreAllReached(t *testing.T) {
 	const n = 3000
 	for _, first := range []string{"", " http-request deny if { path /x } !{ src 10.0.0.0/8 }"} {
-		r, err := Import(manyPools(n, "http", first, byHostLine), Options{ReadFile: noFile})
+		r, err := Import(manyPools(n, "http", first, byHostLine), draft.Options{ReadFile: noFile})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -48,12 +49,12 @@ func TestThousandsOfPoolsAreAllReached(t *testing.T) {
 }
 
 func TestAFileBeyondALimitIsRefused(t *testing.T) {
-	for want, sources := range map[string][]Source{
+	for want, sources := range map[string][]draft.Source{
 		"1001 server names in one frontend, and Tandem has at most 1000": manyPools(1001, "tcp", "", byNameLine),
 		"10001 pools, and Tandem has at most 10000":                      manyPools(10001, "http", "", "# %d"),
 		"257 frontends or more":                                          manyPools(1, "http", " bind :1000-1150\n bind :2000-2150", "# %d"),
 	} {
-		if _, err := Import(sources, Options{ReadFile: noFile}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Import(sources, draft.Options{ReadFile: noFile}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
@@ -65,7 +66,7 @@ func BenchmarkPools(b *testing.B) {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			sources := manyPools(n, "http", "", byHostLine)
 			for b.Loop() {
-				if _, err := Import(sources, Options{ReadFile: noFile}); err != nil {
+				if _, err := Import(sources, draft.Options{ReadFile: noFile}); err != nil {
 					b.Fatal(err)
 				}
 			}

@@ -26,12 +26,16 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/textfile"
 	"github.com/tandem-lb/tandem/internal/test/certtest"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
+	"github.com/tandem-lb/tandem/internal/tools/importer/haproxy"
+	"github.com/tandem-lb/tandem/internal/tools/importer/keepalived"
+	"github.com/tandem-lb/tandem/internal/tools/importer/report"
 )
 
 var update = flag.Bool("update", false, "write testdata/*.golden anew; read the diff before you commit")
 
 // noFile finds only the keys that each result names.
-var noFile = withTrialKeys(func(string) ([]byte, error) { return nil, fs.ErrNotExist })
+var noFile = draft.WithTrialKeys(func(string) ([]byte, error) { return nil, fs.ErrNotExist })
 
 // authority is a file with a certificate that may sign others.
 const authority = "/etc/ssl/certs/backends.pem"
@@ -92,7 +96,7 @@ func TestEachFeatureBecomesWhatItsGoldenFileSays(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r, err := Import([]Source{{filepath.Base(file), data}}, Options{Node: "lb1", ReadFile: readFile, Hash: fixedHash})
+			r, err := Import([]draft.Source{{Name: filepath.Base(file), Data: data}}, draft.Options{Node: "lb1", ReadFile: readFile, Hash: fixedHash})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -117,7 +121,7 @@ func TestEachFeatureBecomesWhatItsGoldenFileSays(t *testing.T) {
 // checkResult checks that the result passes 'tandem check', and that every line is reported.
 func checkResult(t *testing.T, r Result, source string, readFile func(string) ([]byte, error)) {
 	t.Helper()
-	if _, err := config.Parse("imported.toml", []byte(r.TOML), withTrialKeys(readFile)); err != nil {
+	if _, err := config.Parse("imported.toml", []byte(r.TOML), draft.WithTrialKeys(readFile)); err != nil {
 		t.Errorf("what was written does not pass the check:\n%s\n%v", r.TOML, err)
 	}
 	seen := map[int]bool{}
@@ -126,16 +130,17 @@ func checkResult(t *testing.T, r Result, source string, readFile func(string) ([
 			t.Errorf("line %d is reported twice", i.Line)
 		}
 		seen[i.Line] = true
-		if i.Became == Left && i.Note == "" {
+		if i.Became == report.Left && i.Note == "" {
 			t.Errorf("line %d is left, and why is not told: %q", i.Line, i.Text)
 		}
 	}
 	n := 0
 	for text := range strings.Lines(source) {
 		n++
-		words := keepalivedFields(text)
+		words := keepalived.Fields(text)
 		words = slices.DeleteFunc(words, func(w string) bool { return w == "{" || w == "}" })
-		if len(words) > 0 && len(fields(text)) > 0 && !seen[n] {
+		uncommented, _, _ := strings.Cut(text, "#") // as HAProxy reads it
+		if len(words) > 0 && strings.TrimSpace(uncommented) != "" && !seen[n] {
 			t.Errorf("line %d is forgotten: %q", n, text)
 		}
 	}
@@ -165,7 +170,7 @@ func TestSamplesOfDebiansPackagesAreImported(t *testing.T) {
 				}
 				t.Fatal(err)
 			}
-			r, err := Import([]Source{{file, data}}, Options{Node: "lb1", ReadFile: noFile, Hash: fixedHash})
+			r, err := Import([]draft.Source{{Name: file, Data: data}}, draft.Options{Node: "lb1", ReadFile: noFile, Hash: fixedHash})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -175,10 +180,10 @@ func TestSamplesOfDebiansPackagesAreImported(t *testing.T) {
 }
 
 func TestBothFilesOfAPairBecomeOneConfiguration(t *testing.T) {
-	r, err := Import([]Source{
-		{"keepalived.conf", []byte("vrrp_instance web {\n interface eth1\n priority 150\n virtual_ipaddress {\n  192.168.42.42/24\n }\n}\n")},
-		{"haproxy.cfg", []byte("defaults\n mode http\nfrontend http\n bind :80\n default_backend apps\nbackend apps\n server a 10.0.0.1:3000 check\n")},
-	}, Options{ReadFile: noFile})
+	r, err := Import([]draft.Source{
+		{Name: "keepalived.conf", Data: []byte("vrrp_instance web {\n interface eth1\n priority 150\n virtual_ipaddress {\n  192.168.42.42/24\n }\n}\n")},
+		{Name: "haproxy.cfg", Data: []byte("defaults\n mode http\nfrontend http\n bind :80\n default_backend apps\nbackend apps\n server a 10.0.0.1:3000 check\n")},
+	}, draft.Options{ReadFile: noFile})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -201,7 +206,7 @@ func FuzzImport(f *testing.F) {
 		if len(data) > 4<<10 {
 			return
 		}
-		r, err := Import([]Source{{"x", data}}, Options{Node: node, ReadFile: noFile, Hash: fixedHash})
+		r, err := Import([]draft.Source{{Name: "x", Data: data}}, draft.Options{Node: node, ReadFile: noFile, Hash: fixedHash})
 		if err != nil {
 			if errors.Is(err, textfile.ErrZeros) || strings.Contains(err.Error(), "is empty") || strings.Contains(err.Error(), "Tandem has at most") {
 				return
@@ -221,7 +226,7 @@ func TestALargeFileIsImportedInShortTime(t *testing.T) {
 		fmt.Fprintf(&b, "listen l%d\n bind :%d\n retries 99\n server s 10.0.0.1:80 inter 99h\n", i, i%5000)
 	}
 	began := time.Now()
-	r, err := Import([]Source{{"haproxy.cfg", []byte(b.String())}}, Options{Node: "", ReadFile: noFile})
+	r, err := Import([]draft.Source{{Name: "haproxy.cfg", Data: []byte(b.String())}}, draft.Options{Node: "", ReadFile: noFile})
 	if err != nil || !strings.Contains(r.TOML, "[[frontend]]") {
 		t.Fatalf("%d bytes, %v", len(r.TOML), err)
 	}
@@ -234,22 +239,16 @@ func fixedHash(string) (string, error) {
 	return "$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy", nil
 }
 
-// fields splits a line into words, for tests without variables.
-func fields(s string) []string {
-	words, _ := new(lexer).line(s)
-	return words
-}
-
 // The new configuration names the files of networks that HAProxy reads at each start.
 func TestFilesOfNetworksAreNamed(t *testing.T) {
 	files := map[string]string{"bad.lst": "\uFEFF203.0.113.9\r\n", "empty.lst": "# nobody yet\n"}
 	readFile := func(name string) ([]byte, error) { return []byte(files[filepath.Base(name)]), nil }
-	r, err := Import([]Source{{"haproxy.cfg", []byte("defaults\n mode http\nfrontend f\n bind :80\n http-request deny if { src -f bad.lst }\n http-request deny if { src -f empty.lst }\n")}}, Options{ReadFile: readFile})
+	r, err := Import([]draft.Source{{Name: "haproxy.cfg", Data: []byte("defaults\n mode http\nfrontend f\n bind :80\n http-request deny if { src -f bad.lst }\n http-request deny if { src -f empty.lst }\n")}}, draft.Options{ReadFile: readFile})
 	if err != nil || !strings.Contains(r.TOML, `deny_files = ["bad.lst", "empty.lst"]`) {
 		t.Fatalf("%s\n%v", r.TOML, err)
 	}
 	for _, i := range r.Report[len(r.Report)-2:] {
-		if i.Became != Changed || i.LetsIn || !strings.Contains(i.Note, "run tandem apply when it changes") {
+		if i.Became != report.Changed || i.LetsIn || !strings.Contains(i.Note, "run tandem apply when it changes") {
 			t.Errorf("%+v", i)
 		}
 	}
@@ -261,7 +260,7 @@ func TestPatternsBeforeTheFlagAreComparedWithCase(t *testing.T) {
 		return []byte(map[string]string{"exact.lst": "Bot\n", "any.lst": "Crawler\n"}[filepath.Base(name)]), nil
 	}
 	for _, does := range []string{"http-request deny if { hdr(user-agent) -f exact.lst -i -f any.lst }", "http-request deny if { path_sub -f exact.lst -i -f any.lst }"} {
-		r, err := Import([]Source{{"haproxy.cfg", []byte("defaults\n mode http\nfrontend f\n bind :80\n default_backend b\n " + does + "\nbackend b\n")}}, Options{ReadFile: readFile})
+		r, err := Import([]draft.Source{{Name: "haproxy.cfg", Data: []byte("defaults\n mode http\nfrontend f\n bind :80\n default_backend b\n " + does + "\nbackend b\n")}}, draft.Options{ReadFile: readFile})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -289,9 +288,9 @@ func TestADirectoryOfCertificatesIsTakenAsHAProxyReadsIt(t *testing.T) {
 		}
 		return []string{"/etc/haproxy/certs/.old.pem", "/etc/haproxy/certs/a.pem", "/etc/haproxy/certs/b", "/etc/haproxy/certs/b.key"}, nil
 	}
-	b := newBuilder(Options{ReadFile: noFile, Glob: glob})
-	b.haproxy([]Source{{"haproxy.cfg", []byte("frontend f\n mode http\n bind :443 ssl crt /etc/haproxy/certs/\n bind :444 ssl crt /etc/haproxy/one.pem\n default_backend d\nbackend d\n")}})
-	text, _ := b.text()
+	b := draft.New(draft.Options{ReadFile: noFile, Glob: glob})
+	haproxy.Read(b, []draft.Source{{Name: "haproxy.cfg", Data: []byte("frontend f\n mode http\n bind :443 ssl crt /etc/haproxy/certs/\n bind :444 ssl crt /etc/haproxy/one.pem\n default_backend d\nbackend d\n")}})
+	text, _ := b.Text()
 	for _, want := range []string{`certificates = ["/etc/haproxy/certs/a.pem", "/etc/haproxy/certs/b"]`, `certificates = ["/etc/haproxy/one.pem"]`} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%s is missing in\n%s", want, text)
@@ -307,7 +306,7 @@ func TestAKeyBesideItsCertificateIsFoundAsHAProxyFindsIt(t *testing.T) {
 		}
 		return noFile(name)
 	}
-	r, err := Import([]Source{{"haproxy.cfg", []byte("listen f\n mode http\n bind :443 ssl crt /site.pem\n server a 192.0.2.1:80\n")}}, Options{ReadFile: read})
+	r, err := Import([]draft.Source{{Name: "haproxy.cfg", Data: []byte("listen f\n mode http\n bind :443 ssl crt /site.pem\n server a 192.0.2.1:80\n")}}, draft.Options{ReadFile: read})
 	if err != nil || !strings.Contains(r.TOML, `certificates = ["/site.pem"]`) {
 		t.Errorf("%v\n%s", err, r.TOML)
 	}
@@ -325,35 +324,35 @@ func TestClientCertificatesThatAListAsksForAreReported(t *testing.T) {
 		{"bind :443 ssl crt-list /list ca-file /ca.pem verify optional", true},
 		{"bind :443 ssl crt-list /list ca-file /ca.pem verify required", false},
 	} {
-		b := newBuilder(Options{ReadFile: list})
-		b.haproxy([]Source{{"haproxy.cfg", []byte("frontend f\n mode http\n " + x.bind + "\n default_backend d\nbackend d\n")}})
-		text, _ := b.text()
+		b := draft.New(draft.Options{ReadFile: list})
+		haproxy.Read(b, []draft.Source{{Name: "haproxy.cfg", Data: []byte("frontend f\n mode http\n " + x.bind + "\n default_backend d\nbackend d\n")}})
+		text, _ := b.Text()
 		if want := `certificates = ["a.pem", "b.pem", "c.pem"]`; !strings.Contains(text, want) {
 			t.Errorf("%s is missing in\n%s", want, text)
 		}
 		if byHost := strings.Contains(text, `client_certificate_hosts = ["b.example"]`); byHost == strings.Contains(x.bind, "verify") {
 			t.Errorf("%s becomes\n%s", x.bind, text)
 		}
-		_, note := b.lastResult(position{file: "haproxy.cfg", line: 3})
-		if strings.HasPrefix(note, letsIn) != x.letsIn || !strings.Contains(note, "options in brackets are left out") {
+		_, note := b.LastResult(report.Position{File: "haproxy.cfg", Line: 3})
+		if strings.HasPrefix(note, report.LetsIn) != x.letsIn || !strings.Contains(note, "options in brackets are left out") {
 			t.Errorf("%s: %s", x.bind, note)
 		}
 	}
 }
 
 func TestInvalidCertificatesThatHAProxyLetsInAreReported(t *testing.T) {
-	b := newBuilder(Options{ReadFile: noFile})
-	b.haproxy([]Source{{"haproxy.cfg", []byte("frontend f\n mode http\n bind :443 ssl crt /web.pem ca-file /ca.pem verify optional crt-ignore-err all\n default_backend d\nbackend d\n")}})
-	if _, note := b.lastResult(position{file: "haproxy.cfg", line: 3}); !strings.Contains(note, "invalid certificate are refused (crt-ignore-err)") {
+	b := draft.New(draft.Options{ReadFile: noFile})
+	haproxy.Read(b, []draft.Source{{Name: "haproxy.cfg", Data: []byte("frontend f\n mode http\n bind :443 ssl crt /web.pem ca-file /ca.pem verify optional crt-ignore-err all\n default_backend d\nbackend d\n")}})
+	if _, note := b.LastResult(report.Position{File: "haproxy.cfg", Line: 3}); !strings.Contains(note, "invalid certificate are refused (crt-ignore-err)") {
 		t.Error(note)
 	}
 }
 
 func TestTheDefaultsOfTLSHoldForEachBind(t *testing.T) {
-	b := newBuilder(Options{ReadFile: noFile})
-	b.haproxy([]Source{{"haproxy.cfg", []byte("global\n ssl-default-bind-options ssl-min-ver TLSv1.3 no-tls-tickets\n" +
+	b := draft.New(draft.Options{ReadFile: noFile})
+	haproxy.Read(b, []draft.Source{{Name: "haproxy.cfg", Data: []byte("global\n ssl-default-bind-options ssl-min-ver TLSv1.3 no-tls-tickets\n" +
 		"frontend f\n mode http\n bind :443 ssl crt new.pem\n bind :444 ssl crt old.pem ssl-min-ver TLSv1.2\n default_backend d\nbackend d\n")}})
-	text, _ := b.text()
+	text, _ := b.Text()
 	newer, older, _ := strings.Cut(text, ":444")
 	if !strings.Contains(newer, `min_version = "1.3"`) || strings.Contains(older, "min_version") || strings.Count(text, "session_tickets = false") != 2 {
 		t.Error(text)
@@ -361,10 +360,10 @@ func TestTheDefaultsOfTLSHoldForEachBind(t *testing.T) {
 }
 
 func TestAVIPWithoutAFrontendIsTakenOver(t *testing.T) {
-	r, err := Import([]Source{
-		{"keepalived.conf", []byte("vrrp_instance mail {\n interface eth0\n virtual_ipaddress {\n  10.0.0.9\n }\n}\n")},
-		{"haproxy.cfg", []byte("defaults\n mode http\nlisten web\n bind 10.0.0.8:80\n server a 10.0.0.1:80\n")},
-	}, Options{ReadFile: noFile})
+	r, err := Import([]draft.Source{
+		{Name: "keepalived.conf", Data: []byte("vrrp_instance mail {\n interface eth0\n virtual_ipaddress {\n  10.0.0.9\n }\n}\n")},
+		{Name: "haproxy.cfg", Data: []byte("defaults\n mode http\nlisten web\n bind 10.0.0.8:80\n server a 10.0.0.1:80\n")},
+	}, draft.Options{ReadFile: noFile})
 	if report := written(r); err != nil || !strings.Contains(r.TOML, `address = "10.0.0.9"`) {
 		t.Errorf("%v\n%s", err, report)
 	}
@@ -375,7 +374,7 @@ func TestAnImportHasNoMoreVIPGroupsThanBalancersCanShare(t *testing.T) {
 	for n := 1; n <= election.MaxGroups+1; n++ {
 		text += fmt.Sprintf("vrrp_instance V%d {\n interface eth0\n virtual_router_id %d\n priority 100\n virtual_ipaddress {\n  192.0.2.%d/24\n }\n}\n", n, n, n)
 	}
-	r, err := Import([]Source{{Name: "keepalived.conf", Data: []byte(text)}}, Options{Node: "lb1"})
+	r, err := Import([]draft.Source{{Name: "keepalived.conf", Data: []byte(text)}}, draft.Options{Node: "lb1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -392,7 +391,7 @@ func TestABackendThatIsAddedLaterGetsAnOrdinaryShare(t *testing.T) {
 	const more = " server b 10.0.0.2:80 weight 20\n server c 10.0.0.3:80 weight 30\n server d 10.0.0.4:80 weight 0\n server e 10.0.0.5:80 backup\n"
 	const lvs = "virtual_server 192.0.2.1 80 {\n lb_algo wrr\n protocol TCP\n real_server 10.0.0.1 80 {\n weight 3\n }\n real_server 10.0.0.2 80 {\n weight 2\n }\n}\n"
 	for text, want := range map[string][2]int{oneSite: {100, 100}, socket + oneSite: {1, 1}, oneSite + more: {20, 1}, lvs: {2, 3}} {
-		r, err := Import([]Source{{"old", []byte(text)}}, Options{ReadFile: noFile})
+		r, err := Import([]draft.Source{{Name: "old", Data: []byte(text)}}, draft.Options{ReadFile: noFile})
 		if err != nil {
 			t.Fatal(err)
 		}

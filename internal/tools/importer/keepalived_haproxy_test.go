@@ -4,19 +4,22 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
+	"github.com/tandem-lb/tandem/internal/tools/importer/report"
 )
 
 func TestAScriptThatChecksMoreThanHAProxyMustBeAccepted(t *testing.T) {
 	check := func(command, program string, want bool) {
 		t.Helper()
 		conf := "vrrp_script a {\n script \"" + command + "\"\n}\nvrrp_instance a {\n interface eth0\n virtual_ipaddress {\n 192.0.2.1\n }\n track_script {\n a\n }\n}\n"
-		r, err := Import([]Source{{"k", []byte(conf)}, {"h", []byte(oneSite)}}, Options{ReadFile: func(name string) ([]byte, error) {
+		r, err := Import([]draft.Source{{Name: "k", Data: []byte(conf)}, {Name: "h", Data: []byte(oneSite)}}, draft.Options{ReadFile: func(name string) ([]byte, error) {
 			if name == "/check_haproxy.sh" {
 				return []byte("#!/bin/sh\n# it's a check\n" + program), nil
 			}
 			return noFile(name)
 		}})
-		if err != nil || slices.ContainsFunc(r.Report, Item.NeedsAccept) != want {
+		if err != nil || slices.ContainsFunc(r.Report, report.Item.NeedsAccept) != want {
 			t.Errorf("%q with %q: want NeedsAccept %v: %v\n%s", command, program, want, err, written(r))
 		}
 	}

@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
+	"github.com/tandem-lb/tandem/internal/tools/importer/report"
 )
 
 func TestWhatAFileIncludesIsImportedInItsPlace(t *testing.T) {
@@ -15,7 +18,7 @@ func TestWhatAFileIncludesIsImportedInItsPlace(t *testing.T) {
 		"etc/keepalived/common/eth1":   {Data: []byte("interface eth1\nnopreempt\n")},
 		"etc/keepalived/loop":          {Data: []byte("include loop\ninclude loop\n")},
 	}
-	o := Options{
+	o := draft.Options{
 		Node:     "lb1",
 		ReadFile: func(name string) ([]byte, error) { return fs.ReadFile(files, strings.TrimPrefix(name, "/")) },
 		Glob: func(pattern string) (all []string, err error) {
@@ -27,7 +30,7 @@ func TestWhatAFileIncludesIsImportedInItsPlace(t *testing.T) {
 			return all, nil
 		},
 	}
-	r, err := Import([]Source{{"/etc/keepalived/keepalived.conf", []byte("$VIP=192.168.42.42\n@lb1\tinclude conf.d/*.conf\n@lb2 include other\ninclude none\ninclude loop\n")}}, o)
+	r, err := Import([]draft.Source{{Name: "/etc/keepalived/keepalived.conf", Data: []byte("$VIP=192.168.42.42\n@lb1\tinclude conf.d/*.conf\n@lb2 include other\ninclude none\ninclude loop\n")}}, o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,14 +42,14 @@ func TestWhatAFileIncludesIsImportedInItsPlace(t *testing.T) {
 	if strings.Contains(r.TOML, "preempt") || strings.Count(r.TOML, `interface = "eth1"`) != 2 {
 		t.Errorf("what an included file includes is missing:\n%s", r.TOML)
 	}
-	seen := map[string]Item{}
+	seen := map[string]report.Item{}
 	for _, i := range r.Report {
 		seen[i.Text] = i
 	}
-	if i := seen["include none"]; i.Became != Left || !strings.Contains(i.Note, "/etc/keepalived/none cannot be read") {
+	if i := seen["include none"]; i.Became != report.Left || !strings.Contains(i.Note, "/etc/keepalived/none cannot be read") {
 		t.Errorf("of a file that is not there: %+v", i)
 	}
-	if i := seen["include loop"]; i.Became != Left || !strings.Contains(i.Note, "too many files") {
+	if i := seen["include loop"]; i.Became != report.Left || !strings.Contains(i.Note, "too many files") {
 		t.Errorf("of a file that includes itself: %+v", i)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
+	"github.com/tandem-lb/tandem/internal/tools/importer/report"
 )
 
 // importWithProgram imports a file on a host with systemd, on which /opt/program is this script.
@@ -20,11 +22,11 @@ func importWithProgram(t *testing.T, file, script string) (*config.Config, Resul
 		}
 		return nil, fs.ErrNotExist
 	}
-	r, err := Import([]Source{{"old.conf", []byte(file)}}, Options{ReadFile: read})
+	r, err := Import([]draft.Source{{Name: "old.conf", Data: []byte(file)}}, draft.Options{ReadFile: read})
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg, err := config.Parse("tandem.toml", []byte(r.TOML), withTrialKeys(read))
+	cfg, err := config.Parse("tandem.toml", []byte(r.TOML), draft.WithTrialKeys(read))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +58,7 @@ func TestAProgramThatStopsKeepalivedFailsTheImport(t *testing.T) {
 			instanceWith("notify_fault /opt/program"),
 		} {
 			_, r := importWithProgram(t, file, script)
-			if got := slices.ContainsFunc(r.Report, func(i Item) bool { return i.Unserved && strings.HasPrefix(i.Note, stopsKeepalived) }); got != want {
+			if got := slices.ContainsFunc(r.Report, func(i report.Item) bool { return i.Unserved && strings.HasPrefix(i.Note, "it stops keepalived") }); got != want {
 				t.Errorf("%s: fails: %v\n%s", script, got, written(r))
 			}
 		}

@@ -4,6 +4,8 @@ import (
 	"io/fs"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
 )
 
 // A check of HAProxy always fails once Tandem has replaced HAProxy, and a script that starts HAProxy would take
@@ -22,7 +24,7 @@ func TestProgramsAboutHAProxyAreLeftOutWhereTandemTakesItsPlace(t *testing.T) {
 		}
 		return nil, fs.ErrNotExist
 	}
-	keepalived := Source{"keepalived.conf", []byte(`vrrp_script alive {
+	keepalived := draft.Source{Name: "keepalived.conf", Data: []byte(`vrrp_script alive {
  script "/opt/alive.sh"
 }
 vrrp_script disk {
@@ -50,9 +52,9 @@ vrrp_instance web {
  notify_fault "/opt/mailed.sh"
 }
 `)}
-	haproxy := Source{"haproxy.cfg", []byte("defaults\n mode http\nlisten web\n bind :80\n server a 10.0.0.1:80\n")}
+	haproxy := draft.Source{Name: "haproxy.cfg", Data: []byte("defaults\n mode http\nlisten web\n bind :80\n server a 10.0.0.1:80\n")}
 
-	both, err := Import([]Source{keepalived, haproxy}, Options{ReadFile: readFile})
+	both, err := Import([]draft.Source{keepalived, haproxy}, draft.Options{ReadFile: readFile})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +73,7 @@ vrrp_instance web {
 		}
 	}
 
-	alone, err := Import([]Source{keepalived}, Options{ReadFile: readFile})
+	alone, err := Import([]draft.Source{keepalived}, draft.Options{ReadFile: readFile})
 	if err != nil || !strings.Contains(alone.TOML, "[track.alive]") || !strings.Contains(written(alone), "remove the track when Tandem takes its place") {
 		t.Errorf("%v\n%s", err, written(alone))
 	}
@@ -79,9 +81,9 @@ vrrp_instance web {
 
 // keepalived runs programs as this user if the machine has it, and else as root.
 func TestHooksRunAsTheUserOfKeepalivedsPrograms(t *testing.T) {
-	source := []Source{{"keepalived.conf", []byte("vrrp_instance web {\n interface eth0\n notify_master /opt/moved.sh\n virtual_ipaddress {\n  10.0.0.9\n }\n}\n")}}
+	source := []draft.Source{{Name: "keepalived.conf", Data: []byte("vrrp_instance web {\n interface eth0\n notify_master /opt/moved.sh\n virtual_ipaddress {\n  10.0.0.9\n }\n}\n")}}
 	for users, want := range map[string]string{"root:x:0:0::/:\n": "root", "root:x:0:0::/:\nkeepalived_script:x:998:998::/:\n": "keepalived_script"} {
-		r, err := Import(source, Options{ReadFile: func(name string) ([]byte, error) {
+		r, err := Import(source, draft.Options{ReadFile: func(name string) ([]byte, error) {
 			if name == "/etc/passwd" {
 				return []byte(users), nil
 			}
@@ -101,7 +103,7 @@ func TestAMissingUserOfAHookIsReported(t *testing.T) {
 		return nil, fs.ErrNotExist
 	}
 	for line, missing := range map[string]bool{`notify_master "/opt/moved.sh master"`: false, "notify_master /opt/moved.sh master": true} {
-		r, err := Import([]Source{{"keepalived.conf", []byte("vrrp_instance web {\n interface eth0\n " + line + "\n virtual_ipaddress {\n  10.0.0.9\n }\n}\n")}}, Options{ReadFile: readFile})
+		r, err := Import([]draft.Source{{Name: "keepalived.conf", Data: []byte("vrrp_instance web {\n interface eth0\n " + line + "\n virtual_ipaddress {\n  10.0.0.9\n }\n}\n")}}, draft.Options{ReadFile: readFile})
 		if err != nil || strings.Contains(written(r), "no such user") != missing {
 			t.Errorf("%s: %v\n%s", line, err, written(r))
 		}

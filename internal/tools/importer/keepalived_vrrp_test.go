@@ -5,6 +5,8 @@ import (
 	"io/fs"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
 )
 
 func TestAnInstanceBecomesAVirtualRouter(t *testing.T) {
@@ -33,8 +35,8 @@ func TestAnInstanceBecomesAVirtualRouter(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			old := c.before + "vrrp_instance a {\ninterface eth0\nvirtual_router_id 51\nvirtual_ipaddress {\n10.0.0.42\n}\n" + c.lines + "\n}\n"
-			got, err := Import([]Source{{"keepalived.conf", []byte(old)}, {"haproxy.cfg", []byte(proxy)}},
-				Options{Node: "lb1", ReadFile: func(string) ([]byte, error) { return nil, fs.ErrNotExist }})
+			got, err := Import([]draft.Source{{Name: "keepalived.conf", Data: []byte(old)}, {Name: "haproxy.cfg", Data: []byte(proxy)}},
+				draft.Options{Node: "lb1", ReadFile: func(string) ([]byte, error) { return nil, fs.ErrNotExist }})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -6,12 +6,13 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
 )
 
 func TestNoResultStartsWithoutKeys(t *testing.T) {
 	missing := func(string) ([]byte, error) { return nil, fs.ErrNotExist }
 	for _, text := range []string{oneSite, oneVIP, strings.Replace(oneVIP, "\n", "\n unicast_peer {\n  10.0.0.2\n }\n", 1)} {
-		r, err := Import([]Source{{"old", []byte(text)}}, Options{ReadFile: missing})
+		r, err := Import([]draft.Source{{Name: "old", Data: []byte(text)}}, draft.Options{ReadFile: missing})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -5,10 +5,11 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/test/certtest"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
 )
 
 // checkAccepts imports a file in which exactly the lines that end with #! must need --accept.
-func checkAccepts(t *testing.T, text string, more ...Source) {
+func checkAccepts(t *testing.T, text string, more ...draft.Source) {
 	t.Helper()
 	ca := certtest.Issue(nil, "CA", certtest.CA)
 	files := map[string]string{
@@ -21,7 +22,7 @@ func checkAccepts(t *testing.T, text string, more ...Source) {
 		}
 		return noFile(name)
 	}
-	r, err := Import(append(more, Source{"old", []byte(text)}), Options{ReadFile: read, Hash: fixedHash})
+	r, err := Import(append(more, draft.Source{Name: "old", Data: []byte(text)}), draft.Options{ReadFile: read, Hash: fixedHash})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,6 +98,6 @@ func TestWhatIsLeftOutOfKeepalivedsFileMustBeAccepted(t *testing.T) {
 		{"vrrp_script unused {\n script /bin/true\n}\n", `notify_master "/bin/systemctl restart haproxy"`},
 	} {
 		const instance = "vrrp_instance a {\n state MASTER\n interface eth0\n virtual_router_id 5\n priority 150\n virtual_ipaddress {\n 192.0.2.1\n }\n"
-		checkAccepts(t, c.before+instance+c.inside+"\n}\n", Source{"haproxy.cfg", []byte(oneSite)})
+		checkAccepts(t, c.before+instance+c.inside+"\n}\n", draft.Source{Name: "haproxy.cfg", Data: []byte(oneSite)})
 	}
 }

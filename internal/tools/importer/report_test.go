@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
 )
 
 func TestTheReportHasNoSecretsAndNoEscapes(t *testing.T) {
@@ -26,7 +28,7 @@ func TestTheReportHasNoSecretsAndNoEscapes(t *testing.T) {
 		start + " no\x1b[2Jsuch \x1b]0;title\a \u009b2J \u202e\n" + backend,
 		start + " use_backend \x1b[2J if { path /\x1b[2J }\n" + backend,
 	} {
-		r, err := Import([]Source{{Name: "haproxy.cfg", Data: []byte(text)}}, Options{})
+		r, err := Import([]draft.Source{{Name: "haproxy.cfg", Data: []byte(text)}}, draft.Options{})
 		shown := fmt.Sprint(r.Report, err)
 		if strings.Contains(shown, "SECRET") || strings.ContainsAny(shown+r.TOML, "\x1b\a\u009b\u202e") || err == nil && len(r.Report) == 0 {
 			t.Errorf("%q\ngives %q", text, shown)

@@ -11,6 +11,8 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
+	"github.com/tandem-lb/tandem/internal/tools/importer/report"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -191,7 +193,7 @@ func TestRulesDecideAsHAProxysLinesDo(t *testing.T) {
 			b.WriteString(" " + lines[len(lines)-1].String() + "\n")
 		}
 		b.WriteString("backend p0\n server s 10.0.0.9:80\nbackend p1\n server s 10.0.0.9:81\nbackend p2\n server s 10.0.0.9:82\n")
-		r, err := Import([]Source{{"x", []byte(b.String())}}, Options{Node: "", ReadFile: noFile})
+		r, err := Import([]draft.Source{{Name: "x", Data: []byte(b.String())}}, draft.Options{Node: "", ReadFile: noFile})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -201,8 +203,8 @@ func TestRulesDecideAsHAProxysLinesDo(t *testing.T) {
 		}
 		var taken []ruleLine
 		for i, l := range lines {
-			k := slices.IndexFunc(r.Report, func(it Item) bool { return it.Line == first+i })
-			if r.Report[k].Became != Left {
+			k := slices.IndexFunc(r.Report, func(it report.Item) bool { return it.Line == first+i })
+			if r.Report[k].Became != report.Left {
 				taken = append(taken, l)
 			}
 		}
@@ -230,14 +232,14 @@ func TestRulesDecideAsHAProxysLinesDo(t *testing.T) {
 func TestLinesOfOtherFilesThatMeanNothingAreQuoted(t *testing.T) {
 	files := map[string]string{"hosts.map": "www.example.com web\napi.example.com;web\n", "nets.lst": "10.0.0.0/8 office\n"}
 	text := "frontend main\n mode http\n bind :80\n http-request deny if { src -f nets.lst }\n use_backend %[hdr(host),map(hosts.map)]\n default_backend web\nbackend web\n mode http\n server a 10.0.0.1:80\n"
-	r, err := Import([]Source{{Name: "haproxy.cfg", Data: []byte(text)}}, Options{ReadFile: func(name string) ([]byte, error) {
+	r, err := Import([]draft.Source{{Name: "haproxy.cfg", Data: []byte(text)}}, draft.Options{ReadFile: func(name string) ([]byte, error) {
 		return []byte(files[filepath.Base(name)]), nil
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for line, want := range map[int]string{4: "is neither an address nor a network", 5: `"api.example.com;web" in it leads nowhere`} {
-		if !slices.ContainsFunc(r.Report, func(i Item) bool { return i.Line == line && strings.Contains(i.Note, want) }) {
+		if !slices.ContainsFunc(r.Report, func(i report.Item) bool { return i.Line == line && strings.Contains(i.Note, want) }) {
 			t.Errorf("line %d: the report does not say %s: %+v", line, want, r.Report)
 		}
 	}
