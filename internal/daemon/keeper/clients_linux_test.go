@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/backendprobe"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
@@ -23,7 +24,7 @@ func someGroup() *group {
 		work: make(chan func(context.Context) event, workQueue),
 	}
 	g.clients = newClients(g, []netip.Addr{netip.MustParseAddr("192.0.2.80")})
-	g.layer4.probe = newBackendProbe(nil, g.log, nil)
+	g.layer4.probe = backendprobe.New(nil, g.log, nil)
 	return g
 }
 

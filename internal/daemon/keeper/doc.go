@@ -73,7 +73,7 @@
 //	groupReadiness      collects the input for package readiness, and gives its verdict to the election
 //	forwarding          drives package forward, which decides which packets the kernel forwards
 //	selfTester          tests whether packets that are forwarded to a peer arrive
-//	backendProbe        tests whether backends handle the packets of direct server return
+//	backendprobe.Probe  tests whether backends handle the packets of direct server return
 //	conntrackSync       copies the conntrack entries of NAT connections between the balancers
 //	clients             resets the connections of a failed balancer, so that its clients reconnect
 //

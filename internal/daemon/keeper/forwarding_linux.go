@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/backendprobe"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/lro"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
@@ -47,7 +49,7 @@ func (g *group) openForwarding() {
 	g.layer4.translator = nat.New(g.name, g.resetTranslated, g.log)
 	g.forwarding.applier = forward.NewApplier(forward.ApplierConfig{
 		Group: g.name, VIPs: g.vips, Kernel: g.forwarding.kernel,
-		NAT: &withoutLRO{Translator: g.layer4.translator, log: g.log}, Pins: g.clients.flows.Pins, Log: g.log,
+		NAT: lro.Before(g.layer4.translator, g.log), Pins: g.clients.flows.Pins, Log: g.log,
 		SendFlows: func(flows []dsr.Flow) {
 			for chunk := range slices.Chunk(flows, peers.MaxFlows) {
 				g.peers.Broadcast(peers.Message{Group: g.name, Flows: chunk})
@@ -168,7 +170,7 @@ func (f *forwarding) forwardError() string {
 // kernel implements [forward.Kernel] on the host's Linux kernel. Tests substitute a fake.
 type kernel struct {
 	vips  []netip.Addr
-	probe *backendProbe
+	probe *backendprobe.Probe
 	log   *slog.Logger
 
 	mu       sync.Mutex // the applier and the last stop both call HoldVIPs
@@ -184,10 +186,10 @@ func (k *kernel) OpenTable(ctx context.Context, cfg handover.Config) (forward.Pe
 }
 
 func (k *kernel) OpenDirect(cfg dsr.Config) (forward.DirectTable, error) {
-	disableLRO(cfg.Device, k.log)
+	lro.Disable(cfg.Device, k.log)
 	table, err := dsr.Open(cfg)
 	if err == nil {
-		k.probe.setTable(table)
+		k.probe.SetTable(table)
 	}
 	return table, err
 }

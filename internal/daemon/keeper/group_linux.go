@@ -13,8 +13,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/backendprobe"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/viproutes"
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/ctsync"
 	"github.com/tandem-lb/tandem/vip"
@@ -91,7 +93,7 @@ type group struct {
 	splits         map[string]*splitWatch // split detection for each peer whose adverts arrive, by node name
 	routed         bool                   // the VIPs are announced to routers by BGP
 	vrrp           virtualRouters
-	routes         vipRoutes
+	routes         *viproutes.Set
 	forwarding     forwarding
 	layer4         layer4
 	conntrackSync  conntrackSync
@@ -140,8 +142,7 @@ func openGroup(n *node, cfg groupConfig, boot uint64) (*group, error) {
 		return nil, err
 	}
 	g.iface.vips = cfg.vips
-	g.routes.log = g.log
-	g.routes.due = make(chan struct{}, 1)
+	g.routes = viproutes.New(g.log)
 	g.iface.set(ifi)
 	g.segment.g = g
 	g.segment.shared = n.wires.of(ifi)
@@ -167,7 +168,7 @@ func openGroup(n *node, cfg groupConfig, boot uint64) (*group, error) {
 	g.clients = newClients(g, cfg.vip.Addrs)
 	g.selfTester = newSelfTester(g, g.vips)
 	g.clients.budget = cfg.vip.Budget
-	g.layer4.probe = newBackendProbe(g.vips, g.log, g.claimer.Resolve)
+	g.layer4.probe = backendprobe.New(g.vips, g.log, g.claimer.Resolve)
 	g.conntrackSync.runner = ctsync.NewRunner(g.log)
 	g.openForwarding()
 	g.configure(cfg)
@@ -198,7 +199,7 @@ func (g *group) configure(cfg groupConfig) {
 	g.returnRoutes.mayAppear = cfg.routesMayAppear
 	g.routed = cfg.routed
 	g.planLayer4()
-	g.routes.configure(cfg.routes)
+	g.routes.Configure(cfg.routes)
 	g.vrrp.configure(cfg.vrrp, cfg.election)
 }
 
@@ -259,7 +260,7 @@ func (g *group) runKernelJobs(ctx context.Context, p *peers.Peers, emit func(eve
 	eg, ctx := errgroup.WithContext(ctx)
 	eg.Go(func() error { return g.clients.publish(ctx, p.Channel) })
 	eg.Go(func() error { return g.clients.runResets(ctx) })
-	eg.Go(func() error { g.layer4.probe.run(ctx); return nil })
+	eg.Go(func() error { g.layer4.probe.Run(ctx); return nil })
 	eg.Go(func() error { g.conntrackSync.run(ctx, g.name, p.Channel); return nil })
 	eg.Go(func() error { g.layer4.translator.Run(ctx); return nil })
 	eg.Go(func() error { g.reach.tester.Run(ctx); return nil })
@@ -285,13 +286,13 @@ func (g *group) runActions(ctx context.Context, emit func(event)) error {
 			bound, cancel := context.WithTimeout(ctx, g.bound)
 			ev = action(bound)
 			cancel()
-		case <-g.routes.due:
+		case <-g.routes.Due():
 		case <-repair:
 		case <-followAgain:
 		}
 		_, again := ev.(announced)
 		followAgain = g.followSecondaries(ctx, again)
-		repair = g.routes.follow(g.claimer.Summary().Held)
+		repair = g.routes.Follow(g.claimer.Summary().Held)
 		if ev != nil {
 			emit(ev)
 		}
@@ -330,7 +331,7 @@ func (g *group) reclaim() {
 // then still active.
 func (g *group) reclaimIfLost(now time.Time) {
 	held := g.claimer.Summary().Held
-	g.routes.notice(held)
+	g.routes.Notice(held)
 	switch {
 	case g.machine.State() != election.Active || held:
 		g.reclaimAt = time.Time{}
@@ -469,7 +470,7 @@ func (g *group) close() error {
 		bound, cancel := context.WithTimeout(context.Background(), g.bound)
 		defer cancel()
 		errs = append(errs, g.claimer.Release(bound), g.claimer.Unmute(bound))
-		g.routes.follow(false)
+		g.routes.Follow(false)
 	}
 	if g.heldBack != nil {
 		errs = append(errs, g.heldBack.Close())

@@ -26,6 +26,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/viproutes"
 	"github.com/tandem-lb/tandem/internal/sys/alarm"
 	"github.com/tandem-lb/tandem/internal/sys/limits"
 	"github.com/tandem-lb/tandem/vip"
@@ -84,7 +85,7 @@ func (k *Keeper) build(version string, loops int, level *slog.LevelVar) (err err
 	if err := peers.Free(cfg.Cluster.AdvertPort); err != nil { // otherwise a second balancer on this host would treat the first one's VIP as left by a killed keeper
 		return err
 	}
-	if did, err := removeLeftRoutes(); len(did) > 0 || err != nil {
+	if did, err := viproutes.RemoveLeft(); len(did) > 0 || err != nil {
 		k.log.Warn("an earlier keeper may have left routes", "did", did, "err", err)
 	}
 	if k.alarm, err = alarm.New(); err != nil {
@@ -470,7 +471,7 @@ func ReleaseAll(ctx context.Context, socket string, vips ...netip.Addr) (did []s
 		return nil, err
 	}
 	defer unlock(f)
-	routes, routesErr := removeLeftRoutes()
+	routes, routesErr := viproutes.RemoveLeft()
 	tables, tablesErr := removeLeftTables()
 	did, err = vip.ReleaseAll(ctx, vips...)
 	return slices.Concat(routes, tables, did), errors.Join(routesErr, tablesErr, err)

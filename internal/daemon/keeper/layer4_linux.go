@@ -10,6 +10,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/backendprobe"
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
 	"github.com/tandem-lb/tandem/internal/forward/nat"
@@ -19,7 +20,7 @@ import (
 type layer4 struct {
 	services []dsr.Service // from the configuration
 	reported []ipc.Forward // by the proxy
-	probe    *backendProbe
+	probe    *backendprobe.Probe
 
 	nat           []nat.Service // from the configuration
 	natPlan       *nat.Plan     // as the planner has it
@@ -46,7 +47,7 @@ func (g *group) planLayer4() {
 	g.layer4.natPlan = g.planNAT()
 	g.forwarding.planner.SetNAT(g.layer4.natPlan)
 	g.reach.stale = true
-	g.layer4.probe.set(g.iface.current(), g.layer4.services, backends)
+	g.layer4.probe.Set(g.iface.current(), g.layer4.services, backends)
 }
 
 // frontends returns the proxy's reports on the configured frontends with mode = "forward".
@@ -109,10 +110,10 @@ func (g *group) layer4State() (all []status.Forward) {
 		_, state := g.backendsOf(f)
 		state.NoVIP = make(map[string]string)
 		for _, b := range f.Backends {
-			if problem, ok := g.layer4.probe.problem(b.Addr.Addr().Unmap()); ok {
-				state.SetProblem(b.ID, status.Finding{What: problem.text})
-				if problem.missingVIP.IsValid() {
-					state.NoVIP[b.ID] = problem.missingVIP.String()
+			if problem, ok := g.layer4.probe.Problem(b.Addr.Addr().Unmap()); ok {
+				state.SetProblem(b.ID, status.Finding{What: problem.Text})
+				if problem.MissingVIP.IsValid() {
+					state.NoVIP[b.ID] = problem.MissingVIP.String()
 				}
 			}
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/lro"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 )
@@ -252,7 +253,7 @@ func (t *selfTester) next(now time.Time, ch peerChannel) (peer peers.ID, target 
 
 func (t *selfTester) test(ctx context.Context, ch peerChannel, peer peers.ID, target *testTarget, emit func(event)) {
 	cfg := handover.LosslessConfig{Device: t.g.iface.current().Name, Own: t.own(), Peers: t.g.iface.near(target.addrs)}
-	disableLRO(cfg.Device, t.g.log)
+	lro.Disable(cfg.Device, t.g.log)
 	report := handover.Lossless(ctx, cfg, func(ctx context.Context, req handover.ProbeRequest) (handover.ProbeReply, error) {
 		return t.request(ctx, ch, peer, req)
 	})
@@ -326,7 +327,7 @@ func (t *selfTester) reflect(ctx context.Context, ch peerChannel) error {
 			for _, p := range place.Own {
 				own = append(own, p.Addr())
 			}
-			disableLRO(place.Name, t.g.log)
+			lro.Disable(place.Name, t.g.log)
 			reply, err := handover.Reflect(ctx, place.Name, own, *q.Request)
 			if answer.Reply = &reply; err != nil {
 				answer.Reply, answer.Failed = nil, err.Error()

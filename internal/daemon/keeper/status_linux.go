@@ -78,7 +78,7 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 		if len(g.forwarding.cfg.Ports) > 0 {
 			gs.Unforwarded = secondaries
 		}
-		gs.MissingRoutes, gs.Copies = g.routes.missing(), g.conntrackSync.state()
+		gs.MissingRoutes, gs.Copies = g.routes.Missing(), g.conntrackSync.state()
 		gs.Votes, gs.VRRP, gs.Reach = l.voting.state(g, now), g.vrrp.state(now), g.reachState(now)
 		if routes := g.forwarding.out.Routes.Routes; l.speaker != nil {
 			gs.Routes = &routes

@@ -47,10 +47,13 @@ var parts = []part{
 	{"vip/viptest", imports("vip test/testenv"), "tests holders of addresses, and waits as all tests do"},
 
 	{
-		"internal/daemon/keeper", imports(`sys/hostnet sys/iproute sys/nft sys/alarm sys/container daemon/keeper/children daemon/keeper/listen daemon/keeper/peers daemon/keeper/fault daemon/keeper/fence
+		"internal/daemon/keeper", imports(`sys/hostnet sys/iproute sys/nft sys/alarm sys/container daemon/keeper/backendprobe daemon/keeper/lro daemon/keeper/viproutes daemon/keeper/children daemon/keeper/listen daemon/keeper/peers daemon/keeper/fault daemon/keeper/fence
 		daemon/keeper/arrival daemon/keeper/reach daemon/keeper/readiness daemon/keeper/reload daemon/keeper/supervise daemon/keeper/vrrp daemon/ipc election vip config config/settings admin/status forward forward/ctsync forward/handover forward/dsr forward/nat forward/conntrack hook`),
 		"the privileged process: no gossip and no client's byte comes near it",
 	},
+	{"internal/daemon/keeper/backendprobe", imports("vip forward/dsr"), "tries backends, and knows nothing of the election"},
+	{"internal/daemon/keeper/lro", imports("forward forward/handover forward/nat"), "changes one setting of interfaces"},
+	{"internal/daemon/keeper/viproutes", imports("sys/iproute"), "is told whether the VIPs are held"},
 	{"internal/daemon/keeper/arrival", imports("sys/nft forward/handover"), "counts clients after a move and judges it; the keeper acts on that"},
 	{"internal/daemon/keeper/children", imports("daemon/ipc admin/status"), "starts processes, and does not know what they are for"},
 	{"internal/daemon/keeper/fault", imports("sys/hostnet sys/nft"), "a rehearsal cuts links by nftables batches"},

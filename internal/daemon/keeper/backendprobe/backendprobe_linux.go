@@ -1,4 +1,4 @@
-package keeper
+package backendprobe
 
 import (
 	"context"
@@ -14,20 +14,14 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/vip"
 )
 
-// This file checks whether the backends of direct server return handle packets addressed to a VIP. A health check
-// cannot show that, because it goes to the backend's own address.
-//
-// There are two checks. A probe finds backends that do not answer packets sent to a VIP, before any client is affected.
-// The forwarding table's packet counters reveal backends with which clients cannot complete a TCP handshake, whatever
-// the cause.
-
 const (
-	backendProbeInterval = 15 * time.Second
-	backendProbesAtOnce  = 16
-	handshakeInterval    = 2 * time.Second // how often the forwarding table's packet counters are read
+	probeInterval     = 15 * time.Second
+	probesAtOnce      = 16
+	handshakeInterval = 2 * time.Second // how often the forwarding table's packet counters are read
 	// stalledSYNs is the threshold for reporting that a backend's handshakes fail. This many SYNs in a row must have
 	// been forwarded to the backend, and no other TCP segment.
 	stalledSYNs = 3
@@ -35,14 +29,14 @@ const (
 	stalledFor = time.Minute
 )
 
-// backendProblem says why clients do not get through to a backend.
-type backendProblem struct {
-	missingVIP netip.Addr // a VIP for which the backend does not answer probes; the zero Addr for other problems
-	text       string
+// Problem says why clients do not get through to a backend.
+type Problem struct {
+	MissingVIP netip.Addr // a VIP for which the backend does not answer probes; the zero Addr for other problems
+	Text       string
 }
 
-// backendProbe watches the backends of frontends with mode = "forward". Its methods may be called from any goroutine.
-type backendProbe struct {
+// Probe watches the backends of frontends with mode = "forward". Its methods may be called from any goroutine.
+type Probe struct {
 	vips    []netip.Addr
 	log     *slog.Logger
 	resolve func(context.Context, netip.Addr) (net.HardwareAddr, error)
@@ -54,24 +48,25 @@ type backendProbe struct {
 	// so it may be read after mu is released.
 	targets  map[netip.Addr][]netip.AddrPort
 	table    *dsr.Table
-	problems map[netip.Addr]backendProblem
+	problems map[netip.Addr]Problem
 }
 
-func newBackendProbe(
+// New returns a Probe without backends. resolve finds the MAC address of a backend.
+func New(
 	vips []netip.Addr, log *slog.Logger, resolve func(context.Context, netip.Addr) (net.HardwareAddr, error),
-) *backendProbe {
-	return &backendProbe{vips: vips, log: log, resolve: resolve, changed: make(chan struct{}, 1)}
+) *Probe {
+	return &Probe{vips: vips, log: log, resolve: resolve, changed: make(chan struct{}, 1)}
 }
 
-// setTable sets the forwarding table whose packet counters are used to detect failing handshakes.
-func (p *backendProbe) setTable(table *dsr.Table) {
+// SetTable sets the forwarding table whose packet counters are used to detect failing handshakes.
+func (p *Probe) SetTable(table *dsr.Table) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.table = table
 }
 
-// set replaces the backends to be checked. The map backends is keyed by the port of each service.
-func (p *backendProbe) set(iface vip.Interface, services []dsr.Service, backends map[uint16][]dsr.Backend) {
+// Set replaces the backends to be checked. The map backends is keyed by the port of each service.
+func (p *Probe) Set(iface vip.Interface, services []dsr.Service, backends map[uint16][]dsr.Backend) {
 	targets := make(map[netip.Addr][]netip.AddrPort)
 	for _, s := range services {
 		for _, b := range backends[s.Port] {
@@ -87,25 +82,22 @@ func (p *backendProbe) set(iface vip.Interface, services []dsr.Service, backends
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !maps.EqualFunc(p.targets, targets, slices.Equal) {
-		select {
-		case p.changed <- struct{}{}:
-		default:
-		}
+		chans.Wake(p.changed)
 	}
 	p.iface = iface
 	p.targets = targets
 }
 
-// problem returns what is known to be wrong with a backend.
-func (p *backendProbe) problem(backend netip.Addr) (backendProblem, bool) {
+// Problem returns what is known to be wrong with a backend.
+func (p *Probe) Problem(backend netip.Addr) (Problem, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	problem, ok := p.problems[backend]
 	return problem, ok
 }
 
-// run periodically probes the backends and reads their packet counters, until ctx is cancelled.
-func (p *backendProbe) run(ctx context.Context) {
+// Run periodically probes the backends and reads their packet counters, until ctx is cancelled.
+func (p *Probe) Run(ctx context.Context) {
 	var (
 		next       <-chan time.Time
 		probed     time.Time
@@ -125,7 +117,7 @@ func (p *backendProbe) run(ctx context.Context) {
 		targets := p.targets
 		table := p.table
 		p.mu.Unlock()
-		if time.Since(probed) >= backendProbeInterval {
+		if time.Since(probed) >= probeInterval {
 			missing = p.probeAll(ctx, iface, targets)
 			probed = time.Now()
 		}
@@ -133,15 +125,15 @@ func (p *backendProbe) run(ctx context.Context) {
 		if table != nil {
 			traffic, _ = table.Traffic() // fails if the table has just been closed, which counts as no traffic
 		}
-		problems := make(map[netip.Addr]backendProblem)
+		problems := make(map[netip.Addr]Problem)
 		watches := make(map[netip.Addr]handshakeWatch)
 		for addr := range targets {
 			watches[addr] = handshakes[addr].observe(time.Now(), traffic[addr])
 			if v, ok := missing[addr]; ok {
-				problems[addr] = backendProblem{v, fmt.Sprintf("it does not answer from %v: "+
+				problems[addr] = Problem{v, fmt.Sprintf("it does not answer from %v: "+
 					"it lacks the VIP, or a filter drops its packets from that address", v)}
 			} else if watches[addr].stalled {
-				problems[addr] = backendProblem{text: "clients try to connect, but no handshake completes: " +
+				problems[addr] = Problem{Text: "clients try to connect, but no handshake completes: " +
 					"look for a source address filter at the balancer's or the backend's port, " +
 					"rp_filter, or a missing route to the clients"}
 			}
@@ -157,14 +149,14 @@ func (p *backendProbe) run(ctx context.Context) {
 
 // probeAll probes all targets. The result maps each failing backend to one VIP whose probe went unanswered. Backends
 // that cannot be probed, such as those outside the interface's subnets, are left out.
-func (p *backendProbe) probeAll(
+func (p *Probe) probeAll(
 	ctx context.Context, iface vip.Interface, targets map[netip.Addr][]netip.AddrPort,
 ) map[netip.Addr]netip.Addr {
 	var mu sync.Mutex
 	missing := make(map[netip.Addr]netip.Addr)
 	known := vip.KnownMACs(iface) // the health checks have usually put the backends in the kernel's neighbour table
 	var probes errgroup.Group
-	probes.SetLimit(backendProbesAtOnce)
+	probes.SetLimit(probesAtOnce)
 	for addr, vips := range targets {
 		own := slices.IndexFunc(iface.Own, func(own netip.Prefix) bool {
 			return own.Contains(addr) && !slices.Contains(p.vips, own.Addr())
@@ -195,14 +187,14 @@ func (p *backendProbe) probeAll(
 	return missing
 }
 
-func (p *backendProbe) publish(problems map[netip.Addr]backendProblem) {
+func (p *Probe) publish(problems map[netip.Addr]Problem) {
 	p.mu.Lock()
 	old := p.problems
 	p.problems = problems
 	p.mu.Unlock()
 	for addr, problem := range problems {
 		if old[addr] != problem {
-			p.log.Warn("clients do not get through to a backend", "backend", addr, "why", problem.text)
+			p.log.Warn("clients do not get through to a backend", "backend", addr, "why", problem.Text)
 		}
 	}
 }
