@@ -18,9 +18,9 @@ const (
 
 	DefaultSettleTimeout = 3 * time.Second
 	DefaultAnswerTimeout = 3 * time.Second
-	DefaultRetryInterval = 1 * time.Second
+	defaultRetryInterval = 1 * time.Second
 	DefaultHoldDown      = 10 * time.Second
-	DefaultDrainDeadline = 5 * time.Minute
+	defaultDrainDeadline = 5 * time.Minute
 	DefaultDrainLinger   = 2 * time.Second
 	DefaultNewFor        = 5 * time.Second
 
@@ -106,9 +106,9 @@ func (c Config) withDefaults() Config {
 		{&c.AdvertInterval, DefaultAdvertInterval},
 		{&c.SettleTimeout, DefaultSettleTimeout},
 		{&c.AnswerTimeout, DefaultAnswerTimeout},
-		{&c.RetryInterval, DefaultRetryInterval},
+		{&c.RetryInterval, defaultRetryInterval},
 		{&c.HoldDown, DefaultHoldDown},
-		{&c.DrainDeadline, DefaultDrainDeadline},
+		{&c.DrainDeadline, defaultDrainDeadline},
 		{&c.DrainLinger, DefaultDrainLinger},
 		{&c.NewFor, DefaultNewFor},
 	} {

@@ -18,8 +18,8 @@ type Auth struct {
 	Users map[string]string // password hashes by user name, in a format that package password knows
 }
 
-// MaxUsers is the largest number of users in one Auth.
-const MaxUsers = 10_000
+// maxUsers is the largest number of users in one Auth.
+const maxUsers = 10_000
 
 // userList is an Auth in the form that requests need. It is immutable.
 type userList struct {
@@ -51,8 +51,8 @@ func (c *FrontendConfig) checkAuth(bad func(string, ...any)) {
 	known := map[string]bool{}
 	for i := range c.Auth {
 		a := &c.Auth[i]
-		if a.Name == "" || known[a.Name] || len(a.Users) == 0 || len(a.Users) > MaxUsers {
-			bad("user list %q: want a unique name, and 1 to %d users", a.Name, MaxUsers)
+		if a.Name == "" || known[a.Name] || len(a.Users) == 0 || len(a.Users) > maxUsers {
+			bad("user list %q: want a unique name, and 1 to %d users", a.Name, maxUsers)
 		}
 		known[a.Name] = true
 		for name, hash := range a.Users {

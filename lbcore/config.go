@@ -150,8 +150,6 @@ type FrontendConfig struct {
 	// ResponseHeaders are set on every final response, and replace the backend's fields of the same name. At most
 	// 64. Fields that frame a message or belong to a connection are not allowed.
 	ResponseHeaders [][2]string
-	// Deprecated: Options has no effect.
-	Options option.Frontend //lint:ignore SA1019 the field keeps its type
 }
 
 // Limits bound one request. The zero value means the defaults.
@@ -430,8 +428,6 @@ type PoolConfig struct {
 	// MaxIdle bounds the idle connections kept per loop and backend, 1 to
 	// 10,000. 0 means 1000.
 	MaxIdle int
-	// Deprecated: Options has no effect.
-	Options option.Pool //lint:ignore SA1019 the field keeps its type
 
 	hashHeader string // Hash.Header in lower case
 }

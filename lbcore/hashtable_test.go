@@ -60,7 +60,7 @@ func TestBackendsOfOneHostShareTheKeysByTheirWeights(t *testing.T) {
 		}
 		for out := range 2 {
 			list := all[out:]
-			h, got := Hash{table: newMaglev(list, all[:out])}, map[*Backend]int{}
+			h, got := hashPolicy{table: newMaglev(list, all[:out])}, map[*Backend]int{}
 			for range 20000 {
 				got[h.Pick(list, rng.Uint64())]++
 			}
@@ -76,7 +76,7 @@ func TestABackendThatIsOutOrStartsSlowlyMovesOnlyItsOwnKeys(t *testing.T) {
 	all := onHosts(8000, 4, 4)
 	b := all[rng.IntN(len(all))]
 	before, rest := hashOf(all, 0), without(all, b)
-	out := Hash{table: newMaglev(rest, (&tiers{avail: rest}).outOf(all))}
+	out := hashPolicy{table: newMaglev(rest, (&tiers{avail: rest}).outOf(all))}
 	b.weight.Store(b.configuredWeight.Load() / 4)
 	slow, kept := hashOf(all, 0), 0
 	const keys = 29000 // a thousand for each quarter of a weight

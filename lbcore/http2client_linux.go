@@ -398,7 +398,6 @@ func (h *h2session) arm() {
 	at := never
 	if h.pending() {
 		at = min(h.lastWrite+h.clientTimeout(), h.delivery.nextCheck(h.c.w.Now(), t.Client))
-	} else if len(h.streams) == 0 {
 	}
 	if h.partial != 0 {
 		at = min(at, h.partial+t.Header)

@@ -10,65 +10,58 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
-// Policy picks one of the available backends; there is always at least one. Each loop has its own Policy, so
+// policy picks one of the available backends; there is always at least one. Each loop has its own policy, so
 // Pick needs no lock. It must not block or allocate. key is a hash of what the request should stick to; some
 // policies ignore it.
-//
-// Deprecated: No function or field takes a Policy, so a program cannot add its own. Name one in [PoolConfig].Policy.
-type Policy interface {
+type policy interface {
 	Pick(avail []*Backend, key uint64) *Backend
 }
 
-// RoundRobin is smooth weighted round robin (nginx's algorithm). In each cycle, every backend is picked as often as its
+// roundRobin is smooth weighted round robin (nginx's algorithm). In each cycle, every backend is picked as often as its
 // weight says, spread as evenly as possible. The state is kept with the backends, one word per loop, so it survives
-// changes of the set. With more than 32 backends, RoundRobin uses stride scheduling instead, so that a pick need not
+// changes of the set. With more than 32 backends, roundRobin uses stride scheduling instead, so that a pick need not
 // look at every backend.
-//
-// Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "roundrobin".
-type RoundRobin struct {
+type roundRobin struct {
 	slot      int
 	scheduler *strideScheduler
 }
 
-var _ Policy = RoundRobin{}
-
-// Pick implements Policy.
-func (r RoundRobin) Pick(avail []*Backend, _ uint64) *Backend {
+func (r roundRobin) Pick(avail []*Backend, _ uint64) *Backend {
 	if len(avail) > maxScanned && r.scheduler != nil {
 		return r.scheduler.next(avail)
 	}
+	return nextInTurn(avail, r.slot)
+}
+
+// nextInTurn makes one pick of smooth weighted round robin, with the credits that the backends have for one loop.
+func nextInTurn(avail []*Backend, slot int) *Backend {
 	var best *Backend
 	total := 0
 	for _, b := range avail {
 		w := int(b.weight.Load())
 		total += w
-		b.slots[r.slot].credit += w
-		if best == nil || b.slots[r.slot].credit > best.slots[r.slot].credit {
+		b.slots[slot].credit += w
+		if best == nil || b.slots[slot].credit > best.slots[slot].credit {
 			best = b
 		}
 	}
-	best.slots[r.slot].credit -= total
+	best.slots[slot].credit -= total
 	return best
 }
 
-// LeastConn picks the backend with the fewest requests in flight for its weight, on all loops together; tunnels count.
-// If several are equal, they take turns as in RoundRobin. LeastConn reads every loop's count for every backend, which
+// leastConn picks the backend with the fewest requests in flight for its weight, on all loops together; tunnels count.
+// If several are equal, they take turns as in roundRobin. leastConn reads every loop's count for every backend, which
 // is costly, so it suits long requests. With more than 32 backends, it compares only the eight whose turn is next:
 // among eight, one is nearly idle unless all backends are busy.
-//
-// Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "leastconn".
-type LeastConn struct {
+type leastConn struct {
 	slot      int
 	scheduler *strideScheduler
 }
 
-// leastConnSample is how many backends LeastConn compares if there are many.
+// leastConnSample is how many backends leastConn compares if there are many.
 const leastConnSample = 8
 
-var _ Policy = LeastConn{}
-
-// Pick implements Policy.
-func (l LeastConn) Pick(avail []*Backend, _ uint64) *Backend {
+func (l leastConn) Pick(avail []*Backend, _ uint64) *Backend {
 	if len(avail) == 1 {
 		return avail[0]
 	}
@@ -86,21 +79,10 @@ func (l LeastConn) Pick(avail []*Backend, _ uint64) *Backend {
 			lowest = append(lowest, b)
 		}
 	}
-	var best *Backend
-	total := 0
-	for _, b := range lowest {
-		v := int(b.weight.Load())
-		total += v
-		b.slots[l.slot].credit += v
-		if best == nil || b.slots[l.slot].credit > best.slots[l.slot].credit {
-			best = b
-		}
-	}
-	best.slots[l.slot].credit -= total
-	return best
+	return nextInTurn(lowest, l.slot)
 }
 
-func (l LeastConn) leastOfSample(avail []*Backend) *Backend {
+func (l leastConn) leastOfSample(avail []*Backend) *Backend {
 	var lowest *Backend
 	var n, w int64
 	for range leastConnSample {
@@ -113,16 +95,11 @@ func (l LeastConn) leastOfSample(avail []*Backend) *Backend {
 	return lowest
 }
 
-// First picks the first backend that is below its maxconn, so that the last ones can be switched off when there is
+// firstWithRoom picks the first backend that is below its maxconn, so that the last ones can be switched off when there is
 // little to do.
-//
-// Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "first".
-type First struct{}
+type firstWithRoom struct{}
 
-var _ Policy = First{}
-
-// Pick implements Policy.
-func (First) Pick(avail []*Backend, _ uint64) *Backend {
+func (firstWithRoom) Pick(avail []*Backend, _ uint64) *Backend {
 	for _, b := range avail {
 		if b.hasRoom() {
 			return b
@@ -135,10 +112,10 @@ func (First) Pick(avail []*Backend, _ uint64) *Backend {
 var policyNames = []string{"roundrobin", "leastconn", "random", "hash", "first"}
 
 // newPolicy makes the policy of cfg, which was checked, for one slot.
-func newPolicy(cfg *PoolConfig, slot int) Policy {
+func newPolicy(cfg *PoolConfig, slot int) policy {
 	switch cfg.Policy {
 	case "leastconn":
-		return LeastConn{slot, &strideScheduler{slot: slot}}
+		return leastConn{slot, &strideScheduler{slot: slot}}
 	case "random":
 		source := new(struct {
 			rand.PCG
@@ -147,11 +124,11 @@ func newPolicy(cfg *PoolConfig, slot int) Policy {
 		source.Seed(rand.Uint64(), rand.Uint64())
 		return newRandom(rand.New(source))
 	case "first":
-		return First{}
+		return firstWithRoom{}
 	case "hash":
-		return Hash{factor: cfg.Hash.BalanceFactor, load: new(loadCount)}
+		return hashPolicy{factor: cfg.Hash.BalanceFactor, load: new(loadCount)}
 	}
-	return RoundRobin{slot, &strideScheduler{slot: slot}}
+	return roundRobin{slot, &strideScheduler{slot: slot}}
 }
 
 // pickRequest describes the backend that a caller of pick wants.
@@ -363,30 +340,25 @@ func (t *strideScheduler) down(i int) {
 	h[i] = x
 }
 
-// Random draws two backends in proportion to their weights and takes the one with fewer
+// twoChoices draws two backends in proportion to their weights and takes the one with fewer
 // requests in flight for its weight (Mitzenmacher, "The Power of Two Choices in Randomized
 // Load Balancing", 2001). It costs the same with few backends and with many.
-//
-// Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "random".
-type Random struct{ table *weightTable }
+type twoChoices struct{ table *weightTable }
 
-var _ Policy = Random{}
-
-// weightTable holds the weights from which Random draws. One loop owns it.
+// weightTable holds the weights from which twoChoices draws. One loop owns it.
 type weightTable struct {
 	rng  *rand.Rand
 	list []*Backend // the list that sums refers to; Pick detects a new list by its address, so this one is kept alive
 	sums []uint32   // for each backend, the sum of all weights up to its own
 }
 
-// redraws bounds how often Random draws again. It draws again if it has drawn the same backend twice, and, with some
+// redraws bounds how often twoChoices draws again. It draws again if it has drawn the same backend twice, and, with some
 // probability, if the drawn backend is in slow start.
 const redraws = 8
 
-func newRandom(rng *rand.Rand) Random { return Random{&weightTable{rng: rng}} }
+func newRandom(rng *rand.Rand) twoChoices { return twoChoices{&weightTable{rng: rng}} }
 
-// Pick implements Policy.
-func (r Random) Pick(avail []*Backend, _ uint64) *Backend {
+func (r twoChoices) Pick(avail []*Backend, _ uint64) *Backend {
 	l := r.table
 	if len(avail) == 1 {
 		return avail[0]
@@ -548,25 +520,21 @@ func mix(h uint64) uint64 {
 	return h ^ h>>33
 }
 
-// Hash picks the same backend for the same key as long as that backend is available, and spreads keys in proportion to
+// hashPolicy picks the same backend for the same key as long as that backend is available, and spreads keys in proportion to
 // the weights. Pools of the same hosts pick the same host, whatever their ports. With a balance factor, a backend that
 // has reached its share of the requests in flight is skipped. Each key then goes to its second choice, which is always
 // the same backend.
-//
-// Deprecated: A value of this type has no use. Set [PoolConfig].Policy to "hash".
-type Hash struct {
+type hashPolicy struct {
 	table  *maglev // the table of the poolView that has this policy; may be nil
 	factor int     // HashConfig.BalanceFactor
 	load   *loadCount
 }
 
-var _ Policy = Hash{}
-
 // withTable returns copies of policies that use the table t. All policies must be of type Hash.
-func withTable(policies []Policy, t *maglev) []Policy {
-	with := make([]Policy, len(policies))
+func withTable(policies []policy, t *maglev) []policy {
+	with := make([]policy, len(policies))
 	for i, p := range policies {
-		h := p.(Hash)
+		h := p.(hashPolicy)
 		h.table = t
 		with[i] = h
 	}
@@ -591,7 +559,7 @@ const probes = 32
 // Pick implements Policy. If the key's backend is not in avail, or has reached its share of the load, Pick tries
 // further entries of the table. Their order depends on the key alone, so pools of the same hosts agree on the second
 // choice, too.
-func (h Hash) Pick(avail []*Backend, key uint64) *Backend {
+func (h hashPolicy) Pick(avail []*Backend, key uint64) *Backend {
 	t := h.table
 	if len(avail) == 1 {
 		return avail[0]

@@ -21,7 +21,7 @@ func backends(weights ...int) (list []*Backend) {
 	return list
 }
 
-func picks(p Policy, avail []*Backend, n int) string {
+func picks(p policy, avail []*Backend, n int) string {
 	var s strings.Builder
 	for range n {
 		s.WriteString(p.Pick(avail, 0).ID())
@@ -39,7 +39,7 @@ func TestRoundRobinIsSmooth(t *testing.T) {
 		{[]int{5, 1, 1}, "aabacaaaabacaa"}, // the example in nginx's source
 		{[]int{2, 1}, "abaaba"},
 	} {
-		if got := picks(RoundRobin{}, backends(tc.weights...), len(tc.want)); got != tc.want {
+		if got := picks(roundRobin{}, backends(tc.weights...), len(tc.want)); got != tc.want {
 			t.Errorf("weights %v: %s, want %s", tc.weights, got, tc.want)
 		}
 	}
@@ -59,7 +59,7 @@ func TestRoundRobinGivesEveryBackendExactlyItsWeightInEachCycle(t *testing.T) {
 		for cycle := range 3 {
 			got := map[string]int{}
 			for range total {
-				got[RoundRobin{}.Pick(list, 0).ID()]++
+				got[roundRobin{}.Pick(list, 0).ID()]++
 			}
 			for i, b := range list {
 				if got[b.ID()] != weights[i] {
@@ -72,9 +72,9 @@ func TestRoundRobinGivesEveryBackendExactlyItsWeightInEachCycle(t *testing.T) {
 
 func TestRoundRobinStaysFairWhenTheSetChanges(t *testing.T) {
 	list := backends(100, 100, 100)
-	picks(RoundRobin{}, list, 7)
-	picks(RoundRobin{}, list[1:], 9) // a is away for a while
-	got := picks(RoundRobin{}, list, 30)
+	picks(roundRobin{}, list, 7)
+	picks(roundRobin{}, list[1:], 9) // a is away for a while
+	got := picks(roundRobin{}, list, 30)
 	for _, id := range []string{"a", "b", "c"} {
 		if n := strings.Count(got, id); n < 9 || n > 11 {
 			t.Errorf("%s was picked %d times of 30 after it returned: %s", id, n, got)
@@ -84,7 +84,7 @@ func TestRoundRobinStaysFairWhenTheSetChanges(t *testing.T) {
 
 func TestLoopsPickIndependently(t *testing.T) {
 	list := backends(1, 1)
-	if got := picks(RoundRobin{slot: 0}, list, 2) + picks(RoundRobin{slot: 1}, list, 2); got != "abab" {
+	if got := picks(roundRobin{slot: 0}, list, 2) + picks(roundRobin{slot: 1}, list, 2); got != "abab" {
 		t.Errorf("got %s", got)
 	}
 }
@@ -107,7 +107,7 @@ func TestLeastConnPicksTheLeastBusyOfItsWeight(t *testing.T) {
 		for i, n := range tc.busy {
 			list[i].slots[1].count.current.Store(n)
 		}
-		if got := picks(LeastConn{}, list, len(tc.want)); got != tc.want {
+		if got := picks(leastConn{}, list, len(tc.want)); got != tc.want {
 			t.Errorf("weights %v, busy %v: %s, want %s", tc.weights, tc.busy, got, tc.want)
 		}
 	}
@@ -116,7 +116,7 @@ func TestLeastConnPicksTheLeastBusyOfItsWeight(t *testing.T) {
 func TestLeastConnSpreadsWhatStays(t *testing.T) {
 	list := backends(4, 2, 1)
 	for range 70 {
-		LeastConn{}.Pick(list, 0).slots[0].count.current.Add(1)
+		leastConn{}.Pick(list, 0).slots[0].count.current.Add(1)
 	}
 	for i, want := range []int64{40, 20, 10} {
 		if got := list[i].inFlight(); got != want {
@@ -255,7 +255,7 @@ func TestOfManyAnotherOneThanThoseTriedIsPicked(t *testing.T) {
 			b.weight.Store(MaxWeight)
 		}
 	}
-	v := &poolView{avail: list, policies: []Policy{newPolicy(&PoolConfig{Policy: "roundrobin"}, 0)}}
+	v := &poolView{avail: list, policies: []policy{newPolicy(&PoolConfig{Policy: "roundrobin"}, 0)}}
 	tried := []*Backend{list[7]}
 	for range 1000 {
 		if b := v.pick(pickRequest{tried: tried}).b; b == nil || b == list[7] {
@@ -293,8 +293,8 @@ func named(n int, weight func(i int) int) []*Backend {
 	return list
 }
 
-func hashOf(list []*Backend, factor int) Hash {
-	return Hash{table: newMaglev(list, nil), factor: factor, load: new(loadCount)}
+func hashOf(list []*Backend, factor int) hashPolicy {
+	return hashPolicy{table: newMaglev(list, nil), factor: factor, load: new(loadCount)}
 }
 
 func randomSeed(t *testing.T) *rand.Rand {

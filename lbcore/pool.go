@@ -39,7 +39,7 @@ type Pool struct {
 
 	mu              sync.Mutex // guards the fields below, and the last slot of backends and policies
 	cfg             *PoolConfig
-	policies        []Policy // one per slot
+	policies        []policy // one per slot
 	tls             *tlsClient
 	checkTLS        *tlsClient
 	backends        []*Backend
@@ -66,7 +66,7 @@ const (
 type poolView struct {
 	pool     *Pool
 	cfg      *PoolConfig
-	policies []Policy
+	policies []policy
 	tls      *tlsClient // nil: no TLS
 	checkTLS *tlsClient // for checks; nil: no TLS
 	tiers
@@ -104,7 +104,7 @@ func newPool(p *Proxy, cfg PoolConfig) *Pool {
 // choosePolicies makes a new policy for each slot. It allocates a new slice, since published views still use the old
 // one. It is called with p.mu held, or before the pool is shared.
 func (p *Pool) choosePolicies() {
-	p.policies = make([]Policy, p.proxy.slots())
+	p.policies = make([]policy, p.proxy.slots())
 	for slot := range p.policies {
 		p.policies[slot] = newPolicy(p.cfg, slot)
 	}

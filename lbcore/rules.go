@@ -10,9 +10,9 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// MaxRuleFields bounds the header lines that a rule sets, adds and removes. The bound applies to requests and responses
+// maxRuleFields bounds the header lines that a rule sets, adds and removes. The bound applies to requests and responses
 // separately. For responses, the frontend's own header lines count too.
-const MaxRuleFields = http1.MaxSetFields
+const maxRuleFields = http1.MaxSetFields
 
 // ruleset has a frontend's rules in the form that requests need. Only its counters change.
 type ruleset struct {

@@ -27,7 +27,7 @@ func (c Config) Check() error {
 	}
 	for i, name := range c.Voters {
 		if !isName(name) {
-			return fmt.Errorf("voter %q: want a name of 1 to %d bytes", name, MaxNameLen)
+			return fmt.Errorf("voter %q: want a name of 1 to %d bytes", name, maxNameLen)
 		}
 		if slices.Contains(c.Voters[:i], name) {
 			return fmt.Errorf("voter %q is listed twice", name)

@@ -24,7 +24,7 @@ const (
 	tagLen       = 16
 
 	// MaxDatagram bounds a sealed request or vote, in bytes.
-	MaxDatagram = len(voteMagic) + 4*(1+MaxNameLen) + 3*8 + 1 + tagLen
+	MaxDatagram = len(voteMagic) + 4*(1+maxNameLen) + 3*8 + 1 + tagLen
 )
 
 // Errors with which OpenRequest and OpenVote reject a datagram.
@@ -96,7 +96,7 @@ func OpenRequest(b []byte, keys [][]byte) (Request, []byte, error) {
 func OpenVote(b []byte, keys map[string][][]byte) (Vote, error) {
 	d := newDecoder(b, voteMagic)
 	v := Vote{Round: d.round(), Ticket: d.Uint64(), Answer: Answer(d.Byte()), Holder: d.name()}
-	if !d.atTag() || v.Answer >= numAnswers || len(v.Holder) > MaxNameLen {
+	if !d.atTag() || v.Answer >= numAnswers || len(v.Holder) > maxNameLen {
 		return Vote{}, ErrFormat
 	}
 	if sealedWith(b, keys[v.Voter]) == nil {
@@ -119,7 +119,7 @@ func (r Round) begin(magic string, ticket uint64) []byte {
 
 func appendName(b []byte, name string) []byte { return append(append(b, byte(len(name))), name...) }
 
-func isName(s string) bool { return s != "" && len(s) <= MaxNameLen }
+func isName(s string) bool { return s != "" && len(s) <= maxNameLen }
 
 func sum(key, b []byte) []byte {
 	mac := hmac.New(sha256.New, key)

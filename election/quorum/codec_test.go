@@ -75,7 +75,7 @@ func TestAWitnessCannotSpeakForAnotherVoter(t *testing.T) {
 }
 
 func TestValuesAtAndBeyondTheBounds(t *testing.T) {
-	longest := strings.Repeat("x", MaxNameLen)
+	longest := strings.Repeat("x", maxNameLen)
 	largest := Vote{Voter: longest, Group: longest, Node: longest, Boot: 1, Sent: 1, Holder: longest}.Seal(testKey)
 	if _, err := OpenVote(largest, map[string][][]byte{longest: {testKey}}); err != nil || len(largest) != MaxDatagram {
 		t.Errorf("the largest vote has %d bytes: %v", len(largest), err)

@@ -7,7 +7,7 @@ const (
 	MinLease   = 100 * time.Millisecond
 	MaxLease   = 2 * time.Second // also how long a voter grants no votes after its start (rule Q2)
 	MaxVoters  = 15
-	MaxNameLen = 63 // maximum length of a voter, node or group name, in bytes
+	maxNameLen = 63 // maximum length of a voter, node or group name, in bytes
 )
 
 // Wish is what a candidate wants of the voters.

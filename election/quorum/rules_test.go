@@ -150,7 +150,7 @@ func TestQ6OnlyTheLaterNameGivesWay(t *testing.T) {
 
 func TestCheckNamesTheFault(t *testing.T) {
 	most := strings.Split("abcdefghijklmno", "")
-	longest := strings.Repeat("x", MaxNameLen)
+	longest := strings.Repeat("x", maxNameLen)
 	for _, tc := range []struct {
 		cfg  Config
 		want string

@@ -10,8 +10,8 @@ import (
 	"sync"
 )
 
-// MaxDirect bounds the request of a [Direct], in bytes. A new connection takes that much in one write.
-const MaxDirect = 2048
+// maxDirect bounds the request of a [Direct], in bytes. A new connection takes that much in one write.
+const maxDirect = 2048
 
 // Direct is a question that the caller asks on a TCP socket of its own, without TLS. So one goroutine can ask thousands
 // of servers. The errors have the same texts as those of [Asker.Ask].
@@ -34,7 +34,7 @@ func (a *Asker) Direct(addr netip.AddrPort) (Direct, bool) {
 		return d, a.onlyConnects()
 	}
 	var request bytes.Buffer
-	if err := a.httpRequest(context.Background(), nil, addr.String()).Write(&request); err != nil || request.Len() > MaxDirect {
+	if err := a.httpRequest(context.Background(), nil, addr.String()).Write(&request); err != nil || request.Len() > maxDirect {
 		return d, false
 	}
 	d.Request = request.Bytes()

@@ -268,7 +268,7 @@ func TestSteps(t *testing.T) {
 	wantReason(t, "all good", probe(t, Question{Steps: []Step{{Send: "PING\r\n", Expect: "+PING"}, {Send: "role\r\n", Pattern: "role.*\n"}}}, addr, nil), "")
 	wantReason(t, "the second bad", probe(t, Question{Steps: []Step{{Send: "a", Expect: "+a"}, {Send: "slave\n", Expect: "master"}}, ExpectBytes: 7}, addr, nil), "step 2 of 2: the answer lacks")
 	for name, q := range map[string]Question{
-		"too many": {Steps: make([]Step, MaxSteps+1)}, "by HTTP": {Kind: HTTP, Steps: []Step{{}}}, "beside others": {Send: "x", Steps: []Step{{}}},
+		"too many": {Steps: make([]Step, maxSteps+1)}, "by HTTP": {Kind: HTTP, Steps: []Step{{}}}, "beside others": {Send: "x", Steps: []Step{{}}},
 		"a bad pattern": {Steps: []Step{{Pattern: "("}}},
 	} {
 		if _, err := New(q); err == nil {

@@ -43,13 +43,13 @@ const (
 // Bounds of a [Question].
 const (
 	MaxStatus      = 16      // ranges
-	MaxHeaders     = 32      // lines
+	maxHeaders     = 32      // lines
 	MaxSend        = 4096    // bytes
 	MaxExpect      = 1024    // bytes of the expected text
-	MaxExpectBytes = 1 << 20 // bytes of a response that are searched for the expected text
+	maxExpectBytes = 1 << 20 // bytes of a response that are searched for the expected text
 	MaxService     = 256     // bytes of a service's name
 	MaxUser        = 128     // bytes of a user's name
-	MaxSteps       = 16
+	maxSteps       = 16
 
 	DefaultExpectBytes = 16 << 10
 )
@@ -168,7 +168,7 @@ func New(q Question) (*Asker, error) {
 	if len(q.Steps) > 0 && (a.q.Kind != TCP || sendsOrExpects) {
 		bad("steps of a check: want kind %q, and nothing to send or to expect beside them", TCP)
 	}
-	for i, s := range q.Steps[:min(len(q.Steps), MaxSteps)] {
+	for i, s := range q.Steps[:min(len(q.Steps), maxSteps)] {
 		step, err := New(Question{Send: s.Send, Expect: s.Expect, Pattern: s.Pattern, ExpectBytes: a.q.ExpectBytes})
 		if err != nil {
 			bad("step %d: %w", i+1, err)
@@ -224,11 +224,11 @@ func (a *Asker) validate(bad func(string, ...any)) {
 		n, atMost int
 	}{
 		{"ranges of statuses", len(q.Status), MaxStatus},
-		{"headers", len(q.Headers), MaxHeaders},
-		{"steps", len(q.Steps), MaxSteps},
+		{"headers", len(q.Headers), maxHeaders},
+		{"steps", len(q.Steps), maxSteps},
 		{"bytes to send", len(q.Send), MaxSend},
 		{"bytes to expect", max(len(q.Expect), len(q.Pattern)), MaxExpect},
-		{"bytes to look at", q.ExpectBytes, MaxExpectBytes},
+		{"bytes to look at", q.ExpectBytes, maxExpectBytes},
 		{"bytes of a service's name", len(q.Service), MaxService},
 		{"bytes of a user's name", len(q.User), MaxUser},
 	} {

@@ -9,16 +9,6 @@ package option
 
 import "time"
 
-// Pool is empty.
-//
-// Deprecated: The values of a pool are fields of lbcore.PoolConfig.
-type Pool struct{}
-
-// Frontend is empty.
-//
-// Deprecated: The values of a frontend are fields of lbcore.FrontendConfig.
-type Frontend struct{}
-
 // PoolTimeouts bound the phases of a backend connection. Zero means the default.
 type PoolTimeouts struct {
 	// Connect bounds the TCP and TLS handshakes. A request that can switch to another backend does so much earlier. For

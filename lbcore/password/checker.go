@@ -52,7 +52,7 @@ type Checker struct {
 func NewChecker(processors float64) *Checker {
 	processors = max(processors, 0.01)
 	workers := math.Ceil(processors)
-	c := &Checker{workers: int(workers), rest: workers/processors - 1, fits: Fits, current: map[string]digestKey{}}
+	c := &Checker{workers: int(workers), rest: workers/processors - 1, fits: fits, current: map[string]digestKey{}}
 	rand.Read(c.key[:]) // never fails; see its documentation
 	return c
 }

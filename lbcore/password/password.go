@@ -97,8 +97,8 @@ func digest(hash string) algorithm.Digest {
 	return d
 }
 
-// Fits reports whether a hash, which must have no Problem, was made from a password.
-func Fits(hash, password string) bool {
+// fits reports whether a hash, which must have no Problem, was made from a password.
+func fits(hash, password string) bool {
 	if len(password) > maxLength {
 		return false
 	}

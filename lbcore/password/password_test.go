@@ -27,7 +27,7 @@ func TestEachKindOfHashKnowsItsPassword(t *testing.T) {
 		if p := Problem(h); p != "" {
 			t.Errorf("%s: %s", h, p)
 		}
-		if !Fits(h, "secret") || Fits(h, "Secret") || Fits(h, "") || Fits(h, strings.Repeat("secret", 100)) {
+		if !fits(h, "secret") || fits(h, "Secret") || fits(h, "") || fits(h, strings.Repeat("secret", 100)) {
 			t.Errorf("%s: the right password does not fit, or another one does", h)
 		}
 	}
@@ -42,7 +42,7 @@ func TestMD5TakesPasswordsOfAnyLength(t *testing.T) {
 		"$apr1$xy$8BJRnxPdvGGVq74MJzyQm/": "a longer password than sixteen bytes, really",
 		"$apr1$xy$89oz/fuwJGMk/KTjonXKy1": "é",
 	} {
-		if Problem(hash) != "" || !Fits(hash, password) || Fits(hash, password+"x") {
+		if Problem(hash) != "" || !fits(hash, password) || fits(hash, password+"x") {
 			t.Errorf("%s: %q does not fit, or another one does", hash, password)
 		}
 	}
@@ -56,7 +56,7 @@ func TestWhatIsNoHashHasAProblem(t *testing.T) {
 		if Problem(h) == "" {
 			t.Errorf("%q is taken for a hash", h)
 		}
-		if len(h) < 40 && Fits(h, "secret") {
+		if len(h) < 40 && fits(h, "secret") {
 			t.Errorf("%q fits", h)
 		}
 	}

@@ -189,7 +189,7 @@ func (c *checker) edits(key string, edits []HeaderEdit, forbidden []string) {
 	for i, e := range edits {
 		c.name(key, i, e.Name, forbidden)
 		c.regex(key, e.Pattern)
-		if e.Pattern == "" || !isValue(e.Replacement) || len(e.Replacement) > MaxText {
+		if e.Pattern == "" || !isValue(e.Replacement) || len(e.Replacement) > maxText {
 			c.add(key, i, `write "Name: PATTERN REPLACEMENT", as in "Location: ^http:// https://"`, "the edit of %s needs a pattern and a valid replacement", e.Name)
 		}
 	}
@@ -307,7 +307,7 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 	}
 	t, siteWide := new(Filters), SiteWideHeadersOf(filters)
 	for i, f := range filters {
-		names := signInHeaders(filters, !f.ActsBeforeSignIn())
+		names := signInHeaders(filters, !f.actsBeforeSignIn())
 		guard := siteWide.IsGuardFilter(&f)
 		if guard {
 			names = nil // a guard against forgery looks at what the client sent, so it waits for no sign-in service

@@ -84,7 +84,7 @@ func (names IdentityHeaders) IsGuardFilter(f *Filter) bool {
 // DeniesForPresence reports whether f denies all IPv4 or all IPv6 clients whose requests have headers in names,
 // whatever the values of those headers.
 func (names IdentityHeaders) DeniesForPresence(f *Filter) bool {
-	if f.ActsBeforeSignIn() || f.ReadsUser() {
+	if f.actsBeforeSignIn() || f.ReadsUser() {
 		return false
 	}
 	deniesAll := slices.ContainsFunc(f.Deny, func(p netip.Prefix) bool { return p.Bits() == 0 })

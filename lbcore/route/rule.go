@@ -132,7 +132,7 @@ func (r *Rule) Negates() bool { return len(r.exceptions()) > 0 }
 const (
 	MaxRules   = 10_000 // of a frontend
 	MaxItems   = 100    // of each list, except those of networks
-	MaxText    = 4096   // bytes of a path, target or header value
+	maxText    = 4096   // bytes of a path, target or header value
 	MaxRegex   = 1024   // bytes
 	MaxProgram = 1000   // instructions of a compiled regular expression: each byte of a path costs at most so many steps
 	MaxBody    = 8192   // bytes
@@ -316,8 +316,8 @@ func (c *checker) path(key string, i int, p string) {
 	switch {
 	case !strings.HasPrefix(p, "/"):
 		c.add(key, i, slashRemedy(p), "%q does not begin with a slash", p)
-	case len(p) > MaxText:
-		c.add(key, i, "", "it has %d bytes, more than the %d that are allowed", len(p), MaxText)
+	case len(p) > maxText:
+		c.add(key, i, "", "it has %d bytes, more than the %d that are allowed", len(p), maxText)
 	case strings.ContainsAny(p, "?#"):
 		c.add(key, i, "query_regex looks at the query; %3F stands for a question mark in a path", "%q contains more than a path", p)
 	case strings.ContainsAny(p, "*") && key == "path":
@@ -365,8 +365,8 @@ func (c *checker) action() {
 		if msg, remedy := badTarget(r.Redirect); msg != "" {
 			c.add("redirect", 0, remedy, "%s", msg)
 		}
-		if len(r.Redirect) > MaxText {
-			c.add("redirect", 0, "", "it has %d bytes, more than the %d that are allowed", len(r.Redirect), MaxText)
+		if len(r.Redirect) > maxText {
+			c.add("redirect", 0, "", "it has %d bytes, more than the %d that are allowed", len(r.Redirect), maxText)
 		}
 		if r.Status != 0 && !slices.Contains(redirects, r.Status) {
 			c.add("status", 0, "write 301, 302, 303, 307 or 308", "%d is not the status of a redirect", r.Status)
@@ -412,7 +412,7 @@ func (c *checker) rewriting() {
 }
 
 func (c *checker) target(key, p string) {
-	if !strings.HasPrefix(p, "/") || !visible([]byte(p)) || strings.ContainsAny(p, `?#\`) || len(p) > MaxText {
+	if !strings.HasPrefix(p, "/") || !visible([]byte(p)) || strings.ContainsAny(p, `?#\`) || len(p) > maxText {
 		c.add(key, 0, "begin it with a slash, and escape what is not ASCII", "%q is not a path", p)
 	}
 }
@@ -445,8 +445,8 @@ func (c *checker) lines(key string, lines [][2]string, forbidden []string) {
 	for i, l := range lines {
 		c.name(key, i, l[0], forbidden)
 		switch {
-		case !isValue(l[1]) || len(l[1]) > MaxText:
-			c.add(key, i, fmt.Sprintf("at most %d characters, no control characters, and no white space around", MaxText), "%q cannot be the value of a header", l[1])
+		case !isValue(l[1]) || len(l[1]) > maxText:
+			c.add(key, i, fmt.Sprintf("at most %d characters, no control characters, and no white space around", maxText), "%q cannot be the value of a header", l[1])
 		case strings.EqualFold(l[0], "host") && !isHost(withoutPortText(l[1])):
 			c.add(key, i, `for example "app.internal" or "app.internal:8080"`, "%q is not a host", l[1])
 		}

@@ -109,8 +109,8 @@ func (names IdentityHeaders) failClosed(rules []Rule, filters []Filter) []Rule {
 	return rules
 }
 
-// ActsBeforeSignIn reports whether a part of the filter cannot wait until the sign-in services have answered.
-func (f *Filter) ActsBeforeSignIn() bool { return f.Auth != "" || f.ForwardAuth != nil || f.HasCORS() }
+// actsBeforeSignIn reports whether a part of the filter cannot wait until the sign-in services have answered.
+func (f *Filter) actsBeforeSignIn() bool { return f.Auth != "" || f.ForwardAuth != nil || f.HasCORS() }
 
 // AfterSignIn returns the filters with conditions on the headers of a sign-in service. [Filters.Match] leaves these conditions
 // to [Filters.MatchSignIn].

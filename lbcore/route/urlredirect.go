@@ -21,7 +21,7 @@ func (c *checker) urlRedirects() {
 	c.atMost("url_redirects", len(c.r.URLRedirects))
 	for i, u := range c.r.URLRedirects {
 		c.regex("url_redirects", u.Pattern)
-		tooLarge := len(u.Replacement) > MaxText || strings.Count(u.Replacement, "$") > maxGroups
+		tooLarge := len(u.Replacement) > maxText || strings.Count(u.Replacement, "$") > maxGroups
 		if u.Pattern == "" || u.Replacement == "" || !visible([]byte(u.Replacement)) || tooLarge {
 			c.add("url_redirects", i, "", "a redirect needs a pattern, and a replacement in ASCII without spaces and with at most %d groups", maxGroups)
 		}
