@@ -262,7 +262,7 @@ type historyOutput struct {
 	Trial     *rollout.Version  `json:"trial,omitempty"`
 	ConfirmBy time.Time         `json:"confirm_by,omitzero"`
 	ByHand    bool              `json:"changed_by_hand"`    // what is in effect is not the newest version
-	Changing  bool              `json:"changing,omitempty"` // the newest version is not in effect yet, or not again
+	Changing  bool              `json:"changing,omitempty"` // this balancer is still switching to the newest version, or back to it
 	GivenUp   *rollout.Dropped  `json:"given_up,omitempty"` // a version that was tried after the newest one
 }
 

@@ -135,7 +135,8 @@ func (c *flowCopies) read() error {
 		c.heard, c.receiving = c.heard+1, false
 	}
 	c.pause = 2 * len(open) / flowsPerRound
-	if c.active && c.hasExceptions { // those of datagrams are soon forgotten, so they go out in each round
+	// The exceptions are sent in every round, because a peer soon forgets those of UDP flows.
+	if c.active && c.hasExceptions {
 		var exceptions []dsr.Flow
 		exceptions, err = c.table.Exceptions()
 		c.hasExceptions, news = err != nil || len(exceptions) > 0, append(exceptions, news...)

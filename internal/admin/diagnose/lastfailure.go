@@ -14,7 +14,8 @@ type lastFailure struct {
 	how     string // completes a sentence about the backend
 }
 
-// observe takes the last failure of b if that is newer. A large status has none.
+// observe records the last failure of b, if it is newer than the recorded one. A status with very many backends leaves
+// their failures out.
 func (f *lastFailure) observe(name string, b *status.Backend) {
 	if b.LastError != "" && b.LastAt.After(f.at) {
 		*f = lastFailure{b.LastAt, name, b.LastError}

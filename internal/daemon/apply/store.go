@@ -121,7 +121,8 @@ func (s store) install(w rollout.Want, kept func(path, as string)) error {
 	if err != nil {
 		return err
 	}
-	_, over, _ := s.files(w.Over) // without it, more is kept aside
+	// Files of the replaced version are simply overwritten. If that version cannot be read, they are kept aside like edits.
+	_, over, _ := s.files(w.Over)
 	return Installation{Path: s.path, Bundle: b, Over: over, Rejected: w.Rejected, Kept: kept}.Run()
 }
 

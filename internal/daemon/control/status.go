@@ -253,8 +253,8 @@ type downtime struct {
 	of map[[2]string]time.Duration // outages that have ended, by pool and backend
 }
 
-// ended records the end of an outage. None is longer than longest, the age of this process, whatever the clock says: on
-// a host without a battery for its clock, the first outage begins in 1970.
+// ended records the end of an outage. Its length is cut to longest, the age of this process. Otherwise the first outage
+// would begin in 1970 on a host whose clock has no battery.
 func (d *downtime) ended(pool, id string, took, longest time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

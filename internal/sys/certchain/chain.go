@@ -1,4 +1,4 @@
-// Package certchain judges certificates as a client would. It reads no files and no clock.
+// Package certchain judges certificates as a client would. It reads no clock, and no files but the system's roots.
 package certchain
 
 import (

@@ -55,7 +55,7 @@ func (i Ink) Dim(s string) string { return i.wrap("2", s) }
 // Red is for failures.
 func (i Ink) Red(s string) string { return i.wrap("31", s) }
 
-// Green is for things gracefully.
+// Green is for things that are well.
 func (i Ink) Green(s string) string { return i.wrap("32", s) }
 
 // Yellow is for things that need a look.

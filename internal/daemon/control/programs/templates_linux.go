@@ -24,8 +24,8 @@ type templateState struct {
 	saved time.Time // when the source was saved, as last seen after a failure
 }
 
-// retryIfEdited ends the pause after a failure when the source has been saved again. A reload does not do that if the
-// correction has brought back the text that it knows.
+// retryIfEdited ends the pause after a failure when the source has been saved again. A reload would not end it if
+// the user has only undone a bad edit: the source then equals the one that was loaded, so the reload sees no change.
 func (t *templateState) retryIfEdited(now time.Time) {
 	if t.state.LastErr == "" {
 		t.saved = time.Time{}
