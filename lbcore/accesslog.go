@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/logformat"
 )
 
@@ -104,10 +105,7 @@ func (p *Proxy) SetAccessLog(f *os.File) {
 	s.next, s.swap, s.hasFile = f, true, f != nil
 	s.on.Store(s.hasFile || s.copyTo.Load() != nil)
 	s.mu.Unlock()
-	select {
-	case s.kick <- struct{}{}:
-	default:
-	}
+	chans.Wake(s.kick)
 }
 
 // CopyAccessLog passes each line of the access log to send from now on, whether or not a log file is set. The line has

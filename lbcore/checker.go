@@ -9,6 +9,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 const (
@@ -113,10 +115,7 @@ func (c *checker) post(f func()) {
 		c.posted = append(c.posted, f)
 	}
 	c.mu.Unlock()
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(c.wake)
 }
 
 func (c *checker) now() time.Duration { return time.Since(c.origin) }

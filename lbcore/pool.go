@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // ErrNoBackend is returned by Pool.Acquire if no backend is up and has room, apart from those that were tried.
@@ -626,10 +628,7 @@ func (p *Pool) onlyDeferredWait() bool { return p.waiting.Load() <= p.deferred.L
 func (p *Pool) wakeQueues() {
 	if p.waiting.Load() > 0 {
 		p.proxy.engine.wakeQueues(p)
-		select {
-		case p.freed <- struct{}{}:
-		default:
-		}
+		chans.Wake(p.freed)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
@@ -240,10 +241,7 @@ func (p *Proxy) Pool(name string) *Pool {
 func (p *Proxy) Changes() <-chan struct{} { return p.changes }
 
 func (p *Proxy) notifyChange() {
-	select {
-	case p.changes <- struct{}{}:
-	default:
-	}
+	chans.Wake(p.changes)
 }
 
 // Snapshot returns all states and counters. It does not hold up any request.

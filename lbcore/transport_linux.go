@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/lbcore/internal/h3"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 	"golang.org/x/sys/unix"
@@ -477,10 +478,7 @@ func growStack() {
 
 // signal wakes the handshake's goroutine, after an event on the descriptor.
 func (h *handshake) signal() {
-	select {
-	case h.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(h.wake)
 }
 
 // abort makes the handshake fail, soon.

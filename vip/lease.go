@@ -5,6 +5,8 @@ import (
 	"net"
 	"slices"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // This file tracks what a Claimer holds, and until when. A lease is counted from just before the netlink request that
@@ -245,8 +247,5 @@ func (c *Claimer) isPeer(mac net.HardwareAddr) bool {
 
 // wakeRun makes Run read its timers again.
 func (c *Claimer) wakeRun() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(c.wake)
 }

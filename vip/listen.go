@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // listener is the part of Run that reads frames. It has its own goroutine, so that answers never
@@ -123,10 +125,7 @@ func (c *Claimer) answersFor(addr netip.Addr, now time.Time) bool {
 // before the first time. It never waits. A caller that uses it at regular intervals notices one
 // interval later that requests are not answered.
 func (c *Claimer) Beat() time.Time {
-	select {
-	case c.ping <- struct{}{}:
-	default:
-	}
+	chans.Wake(c.ping)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.lastPong

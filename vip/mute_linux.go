@@ -14,6 +14,7 @@ import (
 
 	"github.com/mdlayher/arp"
 	"github.com/tandem-lb/tandem/internal/sys/backoff"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"golang.org/x/sync/errgroup"
 )
@@ -278,10 +279,7 @@ func (m *kernelMuter) Run(ctx context.Context) error {
 
 // requestCheck makes restoreLoop check the tables.
 func (m *kernelMuter) requestCheck() {
-	select {
-	case m.recheck <- struct{}{}:
-	default:
-	}
+	chans.Wake(m.recheck)
 }
 
 // restoreLoop installs tables that the kernel has refused, or that something else has removed.

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // takenInterval is the pause between two probes for an address that another host has.
@@ -154,10 +156,7 @@ func (c *Claimer) noteOwners(ctx context.Context, asked []netip.Addr, owners map
 		c.mu.Lock()
 		if delete(c.strangers, a); stranger {
 			c.strangers[a] = mac
-			select {
-			case c.strangerSeen <- struct{}{}:
-			default:
-			}
+			chans.Wake(c.strangerSeen)
 		}
 		c.mu.Unlock()
 	}

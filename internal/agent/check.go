@@ -13,6 +13,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
@@ -48,10 +49,7 @@ func newChecker(cfg settings.Check, addr netip.Addr, port uint16, app int) *chec
 // once.
 func (c *checker) begin() {
 	c.run.Add(1)
-	select {
-	case c.again <- struct{}{}:
-	default:
-	}
+	chans.Wake(c.again)
 }
 
 // loop checks until ctx ends.

@@ -17,6 +17,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/forward/nat"
 	"github.com/tandem-lb/tandem/internal/forward/slots"
 	"github.com/tandem-lb/tandem/internal/sys/backoff"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 const (
@@ -145,10 +146,7 @@ func (a *Applier) CheckTables() {
 }
 
 func (a *Applier) signal() {
-	select {
-	case a.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(a.wake)
 }
 
 // Run applies plans until ctx ends, and reports each result that differs from the last. Then it removes the tables.

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -503,10 +504,7 @@ func (l *Link) notify(change vip.LinkChange) {
 		change = vip.EventsMissed
 	}
 	l.changes = append(l.changes, vip.LinkEvent{Change: change})
-	select {
-	case l.more <- struct{}{}:
-	default:
-	}
+	chans.Wake(l.more)
 }
 
 // probeTries is how many probes a Wire sends within vip.ProbeTime.

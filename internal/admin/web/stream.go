@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 const (
@@ -100,10 +102,7 @@ func (s *stream) join() bool {
 	if s.count == 1 {
 		s.now.data = nil // drop the old picture, from before this client came
 	}
-	select {
-	case s.first <- struct{}{}:
-	default:
-	}
+	chans.Wake(s.first)
 	return true
 }
 

@@ -32,6 +32,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/sys/backoff"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 )
 
@@ -105,10 +106,7 @@ func (s *Sender) Send(m Message) {
 		s.stats.Dropped++
 	}
 	s.mu.Unlock()
-	select {
-	case s.ready <- struct{}{}:
-	default:
-	}
+	chans.Wake(s.ready)
 }
 
 // Stats returns the counters.

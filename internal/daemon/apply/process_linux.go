@@ -24,6 +24,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/connlimit"
 )
 
@@ -192,10 +193,7 @@ func (p *process) use(bundle []byte) error {
 }
 
 func (p *process) wake() {
-	select {
-	case p.due <- struct{}{}:
-	default:
-	}
+	chans.Wake(p.due)
 }
 
 // work takes the steps of the node.

@@ -33,6 +33,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/sys/backoff"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 const (
@@ -72,10 +73,7 @@ func (s *Speaker) Set(routes []ipc.Route) {
 	s.routes = slices.Clone(routes)
 	s.mu.Unlock()
 	for _, wake := range s.wake {
-		select {
-		case wake <- struct{}{}:
-		default:
-		}
+		chans.Wake(wake)
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/logqueue"
 	"github.com/tandem-lb/tandem/internal/sys/profile"
 )
@@ -141,10 +142,7 @@ func (c *Conn) Send(m Message, files ...*os.File) error {
 		return ErrBacklog
 	}
 	c.queue = append(c.queue, out)
-	select {
-	case c.more <- struct{}{}:
-	default:
-	}
+	chans.Wake(c.more)
 	return nil
 }
 

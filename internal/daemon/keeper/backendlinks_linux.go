@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 )
 
@@ -51,10 +52,7 @@ func (b *backendLinks) set(backends []netip.Addr) {
 
 // changed triggers a new scan of the interfaces. It never blocks.
 func (b *backendLinks) changed() {
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(b.wake)
 }
 
 // run emits a linksLost event whenever the set of failed interfaces changes, until ctx is cancelled.

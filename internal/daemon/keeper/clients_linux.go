@@ -17,6 +17,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/internal/sys/alarm"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -70,10 +71,7 @@ func (h *holding) Store(yes bool) {
 	if h.now.Swap(yes) == yes {
 		return
 	}
-	select {
-	case h.changed <- struct{}{}:
-	default:
-	}
+	chans.Wake(h.changed)
 }
 
 func newClients(g *group, vips []netip.Addr) *clients {

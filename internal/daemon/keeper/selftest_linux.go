@@ -16,6 +16,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/lro"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // Whether a peer can forward packets to this node depends on the network between them, so it is tested. This node sends
@@ -147,10 +148,7 @@ func (t *selfTester) addPeer(peer peers.ID, w *peers.PeerAddrs) {
 
 // wakeUp wakes run to check which peers are due.
 func (t *selfTester) wakeUp() {
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(t.wake)
 }
 
 // retest makes run test all peers again, since the network may have changed.

@@ -11,6 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/forward/conntrack"
 	"github.com/tandem-lb/tandem/internal/sys/alarm"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 const (
@@ -63,10 +64,7 @@ func (r *Runner) Configure(s Settings) {
 	}
 	r.settings = s
 	r.ring()
-	select {
-	case r.configured <- struct{}{}:
-	default:
-	}
+	chans.Wake(r.configured)
 }
 
 // Receive takes a peer's message, and keeps the bytes.

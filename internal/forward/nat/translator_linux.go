@@ -16,6 +16,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/forward/conntrack"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 )
 
@@ -99,10 +100,7 @@ func (t *Translator) ofGroup(table string) bool {
 }
 
 func (t *Translator) surveySoon() {
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(t.wake)
 }
 
 // retire notes the services that the next plan does not have in full.

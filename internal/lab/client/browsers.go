@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // Browsers are users who each keep one connection, and click at random times. As a browser does, each sends a request once
@@ -58,7 +60,7 @@ func (b *Browsers) Start(ctx context.Context) (stop func(patience time.Duration)
 			defer t.CloseIdleConnections()
 			random := rand.New(rand.NewPCG(b.Seed, uint64(i)))
 			draw := func() time.Duration { return time.Duration(random.Int64N(int64(b.Pause))) }
-			for pause(sending, draw()); sending.Err() == nil; pause(sending, b.Pause/2+draw()) {
+			for chans.Sleep(sending, draw()); sending.Err() == nil; chans.Sleep(sending, b.Pause/2+draw()) {
 				b.click(ctx, t)
 			}
 		})

@@ -15,6 +15,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // CrowdConfig says which clients a [Crowd] has. Target and Dial are required. There may be no client
@@ -157,20 +159,7 @@ func (c *Crowd) record(err error, change func(r *CrowdReport)) {
 // pauseFirst spreads the starts of n clients over a time, so that they do not act at the same
 // moments.
 func (c *Crowd) pauseFirst(ctx context.Context, over time.Duration, i, n int) {
-	pause(ctx, over*time.Duration(i)/time.Duration(n))
-}
-
-// pause waits for d, or for the end of ctx.
-func pause(ctx context.Context, d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
+	chans.Sleep(ctx, over*time.Duration(i)/time.Duration(n))
 }
 
 // crowdConn is a connection for more than one request.
@@ -220,9 +209,9 @@ func (c *Crowd) requestLoop(ctx context.Context, path string, between time.Durat
 			l = nil
 		}
 		if err != nil { // a client whose connections are refused at once must not try ten thousand times
-			pause(ctx, max(between, 20*time.Millisecond))
+			chans.Sleep(ctx, max(between, 20*time.Millisecond))
 		}
-		pause(ctx, between)
+		chans.Sleep(ctx, between)
 	}
 	if l != nil {
 		l.Close()
@@ -264,7 +253,7 @@ func (c *Crowd) streamOn(ctx context.Context, i int) {
 			}
 		})
 		if life = c.cfg.StreamLife; err != nil {
-			pause(ctx, c.cfg.StreamEvery)
+			chans.Sleep(ctx, c.cfg.StreamEvery)
 		}
 	}
 }
@@ -304,7 +293,7 @@ func (c *Crowd) stream(ctx context.Context, i int, life time.Duration) error {
 				r.Wrong++
 			}
 		})
-		pause(ctx, c.cfg.StreamEvery-took)
+		chans.Sleep(ctx, c.cfg.StreamEvery-took)
 	}
 	return nil
 }
@@ -342,7 +331,7 @@ func (c *Crowd) uploadOn(ctx context.Context) {
 			r.Uploads++
 		})
 		if err != nil {
-			pause(ctx, c.cfg.StreamEvery)
+			chans.Sleep(ctx, c.cfg.StreamEvery)
 		}
 	}
 }
@@ -370,7 +359,7 @@ func (c *Crowd) upload(ctx context.Context) (n int64, same bool, err error) {
 			_, err = fmt.Fprintf(l, "%x\r\n%s\r\n", len(piece), piece)
 		}
 		n += int64(len(piece))
-		pause(ctx, time.Second/uploadChunks)
+		chans.Sleep(ctx, time.Second/uploadChunks)
 	}
 	if err == nil {
 		_, err = io.WriteString(l, "0\r\n\r\n")

@@ -17,6 +17,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/discovery/traefik"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -109,10 +110,7 @@ func (l *Set) Update(start *ipc.ControlStart, members []membership.Member, now t
 		}
 	}
 	if l.known, l.failed = known, failed; len(l.missing) > 0 {
-		select {
-		case l.due <- struct{}{}:
-		default:
-		}
+		chans.Wake(l.due)
 	}
 	if start != l.start || !slices.Equal(from, l.from) {
 		l.start, l.from, l.completed = start, from, l.recall(from)

@@ -17,6 +17,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -98,10 +99,7 @@ func (d *Recorder) Record(e status.Entry) {
 		e.Time = time.Now()
 	}
 	d.entries.Append(e)
-	select {
-	case d.dirty <- struct{}{}:
-	default:
-	}
+	chans.Wake(d.dirty)
 }
 
 // Enqueue queues work on the timeline for Run, in order. The goroutine that reads the keeper's messages must not wait

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 const (
@@ -95,10 +97,7 @@ func (t *Tester) SetRoles(r Roles) {
 }
 
 func (t *Tester) wake() {
-	select {
-	case t.changed <- struct{}{}:
-	default:
-	}
+	chans.Wake(t.changed)
 }
 
 func (t *Tester) current() (Config, Roles) {
