@@ -16,13 +16,13 @@ import (
 	"strings"
 	"syscall"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/tools/display"
 )
 
@@ -237,14 +237,7 @@ func (a *applying) Note(text string) {
 }
 
 // printable keeps what a file or another machine says from controlling the terminal.
-func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) && r != '\n' && r != '\t' {
-			return '·'
-		}
-		return r
-	}, text)
-}
+func printable(text string) string { return phrase.ForTerminal(text, "\n\t") }
 
 // operator returns who runs the command: the user who called sudo, if there is one.
 func operator() string {

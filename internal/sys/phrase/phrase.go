@@ -1,7 +1,10 @@
 // Package phrase helps to put messages together.
 package phrase
 
-import "strings"
+import (
+	"strings"
+	"unicode"
+)
 
 // Either returns yes if is holds, and otherwise no.
 func Either[Text ~string](is bool, yes, no Text) Text {
@@ -18,4 +21,15 @@ func ForShell(text string) string {
 		return text
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// ForTerminal shows the control characters of text as dots, except those in keep. So text from a file, an app or another
+// machine cannot control the operator's terminal.
+func ForTerminal(text, keep string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) && !strings.ContainsRune(keep, r) {
+			return '·'
+		}
+		return r
+	}, text)
 }

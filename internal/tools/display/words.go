@@ -8,7 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"time"
-	"unicode"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // colours matches the escape sequences for colours, which many logs contain.
@@ -17,12 +18,7 @@ var colours = regexp.MustCompile("\x1b\\[[0-9;]*m")
 // PlainText removes colour sequences, and shows other control characters as dots. So a line from an app cannot
 // manipulate the operator's terminal.
 func PlainText(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) && r != '\t' {
-			return '·'
-		}
-		return r
-	}, colours.ReplaceAllString(s, ""))
+	return phrase.ForTerminal(colours.ReplaceAllString(s, ""), "\t")
 }
 
 // JSON prints a value, indented.
