@@ -465,8 +465,8 @@ func SealQuestion(dst []byte, q *Question, key []byte) ([]byte, error) {
 	return b, nil
 }
 
-// OpenQuestion is like [Open], but for a Question.
-func OpenQuestion(b []byte, keys [][]byte) (Question, error) {
+// openQuestion is like [Open], but for a Question.
+func openQuestion(b []byte, keys [][]byte) (Question, error) {
 	body, flags, err := unseal(b, keys)
 	if err != nil {
 		return Question{}, err
@@ -474,7 +474,7 @@ func OpenQuestion(b []byte, keys [][]byte) (Question, error) {
 	return parseQuestion(body, flags)
 }
 
-// IsQuestion reports whether a datagram should be passed to [OpenQuestion] instead of [Open]. It does not authenticate
+// IsQuestion reports whether a datagram is for [Sessions.OpenQuestion] instead of [Sessions.Open]. It does not authenticate
 // the datagram.
 func IsQuestion(b []byte) bool {
 	flags, err := parseHead(b)

@@ -307,9 +307,9 @@ func TestQuestionRoundTrip(t *testing.T) {
 			if key != nil {
 				keys = [][]byte{[]byte("the next key"), key}
 			}
-			got, err := OpenQuestion(b, keys)
+			got, err := openQuestion(b, keys)
 			if err != nil || got != want || !IsQuestion(b) {
-				t.Errorf("OpenQuestion = %+v, %v; want %+v", got, err, want)
+				t.Errorf("openQuestion = %+v, %v; want %+v", got, err, want)
 			}
 			if _, err := Open(b, keys); !errors.Is(err, ErrKind) {
 				t.Errorf("a question read as an advert: %v, want %v", err, ErrKind)
@@ -413,7 +413,7 @@ func TestQuestionsAreRefusedByName(t *testing.T) {
 		"long node":                  {slices.Concat(plain[:28], []byte{64}, plain[29:]), nil, ErrName},
 		"flag taken away":            {slices.Concat(sealed[:3], []byte{flagSealed}, sealed[4:]), secret, ErrTag},
 	} {
-		if q, err := OpenQuestion(tc.b, tc.keys); !errors.Is(err, tc.want) || q != (Question{}) {
+		if q, err := openQuestion(tc.b, tc.keys); !errors.Is(err, tc.want) || q != (Question{}) {
 			t.Errorf("%s: %+v, %v; want %v", name, q, err, tc.want)
 		}
 	}
@@ -463,7 +463,7 @@ func FuzzOpenQuestion(f *testing.F) {
 			if k != nil {
 				keys = [][]byte{k}
 			}
-			if q, err := OpenQuestion(b, keys); err == nil {
+			if q, err := openQuestion(b, keys); err == nil {
 				again, err := SealQuestion(nil, &q, k)
 				if err != nil || !bytes.Equal(again, b) {
 					t.Fatalf("accepted %x, which would be sent as %x (%v)", b, again, err)

@@ -98,7 +98,7 @@ func (s *Sessions) Call() []byte {
 	return s.hello(0, echoCall, s.keys[0])
 }
 
-// Session describes the session with one peer; see [Sessions.Key]. Key is nil until the first handshake has completed.
+// Session describes the session with one peer. Key is nil until the first handshake has completed.
 type Session struct {
 	Node string
 	Key  []byte // shared with Sessions, so the caller must not modify it
@@ -114,9 +114,9 @@ func (s *Sessions) All() []Session {
 	return all
 }
 
-// Key returns the session key for a peer, and the session ID for Advert.Session or Question.Session. ok is false if
+// sessionKey returns the session key for a peer, and the session ID for Advert.Session or Question.Session. ok is false if
 // there is no session yet. Without balancer keys, it returns a nil key and true.
-func (s *Sessions) Key(node string) (key []byte, id uint64, ok bool) {
+func (s *Sessions) sessionKey(node string) (key []byte, id uint64, ok bool) {
 	if len(s.keys) == 0 {
 		return nil, 0, true
 	}
@@ -130,7 +130,7 @@ func (s *Sessions) Key(node string) (key []byte, id uint64, ok bool) {
 // Seal encodes an advert, authenticates it for the named peer, and appends it to dst. It returns ErrSession if there is
 // no session with that peer yet; see [Sessions.Greet].
 func (s *Sessions) Seal(dst []byte, node string, a *Advert) ([]byte, error) {
-	key, id, ok := s.Key(node)
+	key, id, ok := s.sessionKey(node)
 	if !ok {
 		return dst, ErrSession
 	}
@@ -141,7 +141,7 @@ func (s *Sessions) Seal(dst []byte, node string, a *Advert) ([]byte, error) {
 
 // SealQuestion is like [Sessions.Seal], but for a Question.
 func (s *Sessions) SealQuestion(dst []byte, node string, q *Question) ([]byte, error) {
-	key, id, ok := s.Key(node)
+	key, id, ok := s.sessionKey(node)
 	if !ok {
 		return dst, ErrSession
 	}
@@ -174,7 +174,7 @@ func (s *Sessions) OpenQuestion(b []byte) (q Question, reply []byte, err error) 
 	if err != nil || handshakeOnly {
 		return Question{}, reply, err
 	}
-	if q, err = OpenQuestion(b, keys); err == nil {
+	if q, err = openQuestion(b, keys); err == nil {
 		err = s.checkSender(q.Node, q.Boot, q.Session, peer)
 	}
 	if err != nil {

@@ -181,7 +181,7 @@ func TestE2KeysRotateWithoutAGap(t *testing.T) {
 			a, b := newSessions(t, "a", 1, steps[i]...), newSessions(t, "b", 2, steps[j]...)
 			for range 3 { // each node greets until it has a session
 				for _, p := range [][2]*Sessions{{a, b}, {b, a}} {
-					if _, _, ok := p[0].Key(p[1].node); ok {
+					if _, _, ok := p[0].sessionKey(p[1].node); ok {
 						continue
 					}
 					d := p[0].Greet()

@@ -306,7 +306,7 @@ func (n *simNode) sendBy(path Path, to *simNode, b []byte) {
 
 // asked answers a question by the path by which it came, and passes on the complaint in it.
 func (n *simNode) asked(p *packet) {
-	q, err := OpenQuestion(p.datagram, nil)
+	q, err := openQuestion(p.datagram, nil)
 	if err != nil {
 		n.w.fail("%s cannot read a question: %v", n.name, err)
 		return

@@ -639,13 +639,6 @@ func parseSeeds(texts []string) ([]seed, error) {
 	return seeds, errors.Join(errs...)
 }
 
-// Holds reports whether these are the present gossip keys, with the encrypting key first.
-func (c *Cluster) Holds(keys [][]byte) bool {
-	c.ring.mu.Lock()
-	defer c.ring.mu.Unlock()
-	return c.ring.holds(keys)
-}
-
 // Rebase tells the Cluster that the next run will be started with these keys as Config.Keys. If there is a RingFile,
 // that run then continues with the current gossip keys, including later changes to them. Without Rebase, the next run
 // would see that Config.Keys have changed, and would prefer them to the keys in the RingFile. After an error the

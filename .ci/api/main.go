@@ -22,7 +22,8 @@ const module = "github.com/tandem-lb/tandem"
 // undocumented are the names that have gone since the last release. None of its user docs, package comments or examples shows
 // them. Empty the list when the next release is pinned.
 var undocumented = strings.Fields(`
-	election.DefaultDrainDeadline election.DefaultRetryInterval election/quorum.MaxNameLen
+	election.DefaultDrainDeadline election.DefaultRetryInterval election.OpenQuestion election.(*Sessions).Key
+	election/quorum.MaxNameLen election/quorum.(*Voter).Holder membership.(*Cluster).Holds
 	lbcore.Policy lbcore.First lbcore.Hash lbcore.LeastConn lbcore.Random lbcore.RoundRobin
 	lbcore.FrontendConfig.Options lbcore.PoolConfig.Options lbcore/option.Frontend lbcore/option.Pool
 	lbcore/option.(*FrontendTimeouts).UnmarshalJSON lbcore/option.(*Limits).UnmarshalJSON lbcore/option.(*PoolTimeouts).UnmarshalJSON

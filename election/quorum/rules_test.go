@@ -36,7 +36,7 @@ func (b *booth) request(node string, boot uint64, wish Wish) Request {
 func (b *booth) backs(r Request, want string) Vote {
 	b.t.Helper()
 	v, _ := b.voter.Answer(b.now, r)
-	if got := b.voter.Holder(b.now, "vip"); got != want {
+	if got := b.voter.holder(b.now, "vip"); got != want {
 		b.t.Fatalf("after %+v the voter backs %q, want %q", r, got, want)
 	}
 	return v

@@ -60,7 +60,7 @@ func (v *Voter) Answer(now time.Time, r Request) (Vote, bool) {
 	s.sent = r.Sent
 	v.sessions[key] = s
 	answer := v.decide(now, r)
-	return Vote{Round: r.Round, Answer: answer, Holder: v.Holder(now, r.Group), Ticket: v.ticket(s)}, true
+	return Vote{Round: r.Round, Answer: answer, Holder: v.holder(now, r.Group), Ticket: v.ticket(s)}, true
 }
 
 // ticket returns the challenge that a candidate with a new boot ID must echo. The ticket changes with each accepted
@@ -83,8 +83,8 @@ func (v *Voter) decide(now time.Time, r Request) Answer {
 	return Withheld
 }
 
-// Holder returns the node to which the vote in a group is promised, or "".
-func (v *Voter) Holder(now time.Time, group string) string {
+// holder returns the node to which the vote in a group is promised, or "".
+func (v *Voter) holder(now time.Time, group string) string {
 	if p := v.promises[group]; now.Before(p.until) {
 		return p.node
 	}
