@@ -109,7 +109,7 @@ func (m *Machine) holderLetGo(p *peer, was peer) {
 
 // awaitsChannel reports whether this node should delay its drain until the state channel to the active is up. This
 // applies only to connections inherited from an earlier process (see Adopted). The active needs the channel to learn
-// where to forward packets. Older versions of Tandem end the drain immediately if the channel is missing.
+// where to forward packets.
 func (m *Machine) awaitsChannel(active *peer) bool {
 	wouldDrain := m.keptFor == WhyAdopted && m.forwarding.unable == ""
 	return wouldDrain && !m.forwarding.links(active) && m.now.Sub(m.since) < m.cfg.AnswerTimeout

@@ -169,7 +169,7 @@ func (m *Machine) forgetTable() {
 
 // handleDrained handles MsgDrained: the old active has ended its drain, so this node stops forwarding.
 func (m *Machine) handleDrained(ev Said) {
-	outdated := ev.Message.Epoch != 0 && ev.Message.Epoch < m.claimEpoch // the sender may be draining again by now
+	outdated := ev.Message.Epoch < m.claimEpoch // the sender may be draining again by now
 	if m.isOfIncoming(ev, inForwarding) && m.state == Active && !outdated {
 		m.forgetTable()
 	}

@@ -180,7 +180,6 @@ func TestHandoverTheTableGoesWithTheDrain(t *testing.T) {
 	}
 	for name, ev := range map[string]Event{
 		"the drained one says so":                  drained(2),
-		"an older version says so":                 drained(0),
 		"the drained one says: an earlier drain's": drained(1),
 		"it is a backup":                           from("b", 2, backupAdvert()),
 		"it was started anew":                      Heard{Node: "b", Boot: 2, Addr: testConfig().Addr.Next(), Interval: 20 * time.Millisecond, Group: GroupAdvert{Name: "vip", State: Draining, Priority: 100, Fitness: 255}},

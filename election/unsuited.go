@@ -12,8 +12,7 @@ type Unsuited struct{ Why map[string]string }
 
 func (Unsuited) event() {}
 
-// forceText is the Message.Text that marks a MsgAsk or MsgOffer as forced. Older versions, which do not check
-// suitability, ignore it.
+// forceText is the Message.Text that marks a MsgAsk or MsgOffer as forced.
 const forceText = "force"
 
 // NeedsForce reports whether the handover was refused because the other node is [Unsuited].

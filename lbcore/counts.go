@@ -87,7 +87,7 @@ func (p *Proxy) indexLimits(frontends map[string]*frontend) {
 		}
 		for e := range v.table.each(allFilters) {
 			add("filter", e.Name, e.Rate, e.rateID)
-			if l := e.keyLimit; l != nil { // older versions have no limits of these kinds, and so ignore their counts
+			if l := e.keyLimit; l != nil {
 				addIn(l.keys, 128, "key", e.Name, e.KeyRate, 0)
 				addIn(l.sources, g.prefix6, "keyless", e.Name, e.KeyRate, 0)
 			}

@@ -259,7 +259,7 @@ func (c *Cluster) roundTrip(ctx context.Context, t target, o command) (report, e
 		delete(c.commands.waiting, o.id)
 	}()
 	frame := encodeFrame(frameCommand, c.wire, encodeCommand(o))
-	failed := errors.New("no response; does it run an older version?")
+	failed := errors.New("no response")
 	for range commandTries {
 		sent := make(chan error, 1)
 		if !c.spawn(func() { sent <- c.ml.SendReliable(t.node, frame) }) {

@@ -14,7 +14,7 @@ import (
 // Every member has the gossip key, and can claim any name and role. So a member that has Config.TrustedKeys changes
 // nothing unless the command is signed:
 //
-//  1. The sender sends the plain command. A member that needs no signature carries it out, as older versions do.
+//  1. The sender sends the plain command. A member that needs no signature carries it out.
 //  2. Otherwise the member refuses it with [ErrNotSigned] and a challenge.
 //  3. The sender sends it again as a cmdSigned, whose signature covers the challenge, the wire names of both ends,
 //     the command's id and the command.
@@ -25,8 +25,7 @@ import (
 // challengeTime is how long a challenge is valid. It covers all tries of a command.
 const challengeTime = 2 * commandTries * commandTimeout
 
-// ErrNotSigned means that a member obeys only commands that are signed with a key that it trusts. Older versions show this
-// text to their operators.
+// ErrNotSigned means that a member obeys only commands that are signed with a key that it trusts.
 var ErrNotSigned = errors.New("it needs a signature by its balancer key; run the command on a balancer that has that key and the newest version")
 
 // challenges issues and checks challenges. A challenge is the time since the start of this run, followed by an HMAC of

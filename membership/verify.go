@@ -34,8 +34,7 @@ type verification struct {
 //
 // The agent counts as failed after 0.7 s, if all of this is true:
 //   - It has answered none of seven probes, and its host has accepted no TCP connection.
-//   - Other members have probed it, too. At least two of these probes have failed, and none was answered. Members of
-//     older versions do not take part.
+//   - Other members have probed it, too. At least two of these probes have failed, and none was answered.
 //   - This node is not at fault itself: another agent has answered it, and its process has not stalled meanwhile.
 //
 // Only this node draws that conclusion. It goes on probing until gossip agrees, and the first answer brings the agent

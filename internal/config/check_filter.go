@@ -130,8 +130,8 @@ func (c *frontendChecker) warnHidden(rules []route.Rule) {
 	}
 }
 
-// keySecret returns the secret for the digests of limits by key. It is nil without such limits, so that older releases have
-// the same digest of the frontend, and without a balancer key, when balancers share no counts.
+// keySecret returns the secret for the digests of limits by key. It is nil without such limits, since it would become part of
+// the frontend's digest, which balancers compare. It is also nil without a balancer key, when balancers share no counts.
 func (c *frontendChecker) keySecret(filters []route.Filter) []byte {
 	keys := c.cfg.Cluster.BalancerKeys
 	if len(keys) == 0 || !slices.ContainsFunc(filters, func(f route.Filter) bool { return f.KeyRate != nil }) {

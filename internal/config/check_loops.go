@@ -28,7 +28,7 @@ func (c *checker) proxyLoops(raw *rawConfig) {
 				c.add(t.At, fmt.Sprintf("%s is a frontend of these balancers: requests would loop", ap),
 					"give the app's own address")
 			} else if f := c.frontendAt(firstWord(t.V), hosts, pool); f != nil {
-				// Only a warning: earlier releases load such a file, and a host in join need not be a balancer.
+				// Only a warning: a stored version with such a backend must load, and a host in join need not be a balancer.
 				c.warn(t.At, fmt.Sprintf("%s is a balancer's own frontend %s, which uses this pool: requests would loop",
 					firstWord(t.V), f.Name), "give the app's own address and port")
 			}

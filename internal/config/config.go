@@ -99,7 +99,7 @@ type Cluster struct {
 	AdvertInterval time.Duration  // 5 ms to 10 s, default 20 ms
 	Apply          bool           // this balancer takes part in 'tandem apply'
 	Voters         Voters         // with policy "safety", at least three
-	NoProbes       bool           `json:",omitempty"` // probe_frontends is false; older versions must get the same digest without it
+	NoProbes       bool           `json:",omitempty"` // probe_frontends is false; the default is no part of the digest that balancers compare
 }
 
 // VIP is one address that the active balancer of its group holds.
@@ -145,7 +145,7 @@ const FileWord = "{file}"
 type Track struct {
 	Name     string
 	Command  []string // an absolute path, and arguments
-	User     string   `json:",omitempty"` // empty: DefaultUser, so that older versions have the same digest
+	User     string   `json:",omitempty"` // empty: DefaultUser, which is no part of the digest that balancers compare
 	Interval time.Duration
 	Timeout  time.Duration // after that the program is killed, which counts as a failure
 	Rise     int           // successes in a row until a failing track counts as well

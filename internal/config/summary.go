@@ -87,8 +87,8 @@ func (c *Config) Summary() *Summary {
 
 func windowOf(key string, set bool) content { return presenceOf(key, set, "fixed", "growing") }
 
-// presenceOf tells a key that is set to its default from one that is left out. That is no setting, since older balancers must
-// have the same ones.
+// presenceOf tells a key that is set to its default from one that is left out. The result is no setting, since the list of
+// settings is part of the protocol between balancers.
 func presenceOf(key string, set bool, ifSet, ifLeftOut string) content {
 	state := ifLeftOut
 	if set {
@@ -139,7 +139,7 @@ func tablesOf(c *Config) []content {
 		digest("labels", c.Labels), digest("tracing", c.Tracing), digest("control", c.Control), digest("proxy", c.Proxy),
 		digest("stats", c.Stats), digest("log", c.Log),
 	}
-	if len(c.VRRP) > 0 { // version 1.0 has no such table, and must get the same digests
+	if len(c.VRRP) > 0 { // the protocol has no digest for a file without this table
 		all = append(all, digest("vrrp", c.VRRP...))
 	}
 	return all

@@ -39,8 +39,8 @@
 //
 // # Shares and routes
 //
-// Balancers that spread send each other a [Report] once a second. If one of them sends none, because it has an older
-// version or another configuration, no connections are shared. The planner also decides whether routers are told of the
+// Balancers that spread send each other a [Report] once a second. If one of them sends none, because it has
+// another configuration, no connections are shared. The planner also decides whether routers are told of the
 // VIPs, since they must send clients only where the tables are ready for them.
 //
 // # Layer 4

@@ -6,8 +6,8 @@ import (
 	"errors"
 )
 
-// Counts carries the counts of limits by source between a proxy and control, in both directions. Older versions close the
-// connection over this kind. So control sends it only after ProxyState.SharesCounts, and a proxy only after it has got one.
+// Counts carries the counts of limits by source between a proxy and control, in both directions. Control sends it only after
+// ProxyState.SharesCounts, and a proxy only after it has received one.
 type Counts struct {
 	Spent   SourceCounts `json:"spent,omitempty"`   // to control: see lbcore's CollectSpent
 	Buckets SourceCounts `json:"buckets,omitempty"` // nanoseconds until each is full, at least

@@ -31,6 +31,9 @@ const (
 var kernelTypes = map[string]byte{"": unix.RTN_UNICAST, "blackhole": unix.RTN_BLACKHOLE, "unreachable": unix.RTN_UNREACHABLE, "prohibit": unix.RTN_PROHIBIT}
 
 // Kernel changes the routing tables of a network namespace. That needs CAP_NET_ADMIN. It is not safe for concurrent use.
+//
+// It uses mdlayher/netlink, because a Handle of vishvananda/netlink cannot ask the kernel to explain its errors. Without
+// the explanation, a wrong gateway is only "invalid argument".
 type Kernel struct{ conn *netlink.Conn }
 
 // Open opens a socket in the calling thread's network namespace.

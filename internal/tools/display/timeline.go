@@ -123,7 +123,7 @@ func entryLine(ink color.Ink, e status.Entry) string {
 	fmt.Fprintf(b, "%s  %s  %-7s  ", ink.Dim(e.Time.Local().Format("2006-01-02 15:04:05.000")), e.Node, e.Kind)
 	switch e.Kind {
 	case "state":
-		// Entries from an older balancer, and the events of a story, contain only the word for the reason.
+		// Entries that an earlier release has stored, and the events of a story, contain only the word for the reason.
 		why := strings.TrimSuffix(cmp.Or(e.Why, diagnose.Because(e)), ".")
 		fmt.Fprintf(b, "%s%s: %s (%s → %s, epoch %d", became(e.To), forGroup(e.Group), why, State(ink, e.From), State(ink, e.To), e.Epoch)
 		if p := e.Phases; p != nil {

@@ -149,7 +149,6 @@ func TestAJoinerGetsAllThatTheFileNamesInPlaceOfItsComments(t *testing.T) {
 	}
 }
 
-// An older version sends only three files.
 func TestAMachineThatLacksFilesCanTryAgain(t *testing.T) {
 	first, second := pairOf(t, invitedTo+"\n[control]\nadmin_token_file = \"DIR/admin.token\"\n")
 	const token = "0123456789abcdef0123456789abcdef\n"

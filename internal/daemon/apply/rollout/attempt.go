@@ -80,8 +80,8 @@ func (t *attempt) activate(node, sum string) error {
 	if _, err := t.call(node, Request{Op: OpActivate, ID: t.id}); err != nil {
 		return err
 	}
-	newPools := t.checked[t.Self].Report.NewPools // an older balancer does not name them
-	var loaded, since time.Time                   // in effect; and ready, too
+	newPools := t.checked[t.Self].Report.NewPools
+	var loaded, since time.Time // in effect; and ready, too
 	for end := t.Now().Add(limit); ; {
 		a, err := t.poll(node, report.Restart)
 		if err != nil {

@@ -97,7 +97,7 @@ type Health struct {
 	GossipKeys []string `json:"gossip_keys,omitempty"` // the fingerprints of those that it uses
 	Previous   string   `json:"previous,omitempty"`    // the sum of the files that it served with before; empty after a start
 
-	Failing []FailedCheck `json:"failing,omitempty"` // the first ones; version 1.5 and earlier report none
+	Failing []FailedCheck `json:"failing,omitempty"` // the first ones
 }
 
 // EmptyPool returns the fault of a pool without a backend.

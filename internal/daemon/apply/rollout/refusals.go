@@ -16,7 +16,7 @@ import (
 // renewal's hook.
 func (c *Coordinator) refuse(o Order, why error) error {
 	if !o.DryRun {
-		_, _ = c.Call(c.Self, Request{Op: OpRefused, User: o.User, Why: FirstLine(why.Error())}) // an older balancer does not know it
+		_, _ = c.Call(c.Self, Request{Op: OpRefused, User: o.User, Why: FirstLine(why.Error())}) // the refusal stands without its entry
 	}
 	return fmt.Errorf("%w\nnothing has changed", why)
 }

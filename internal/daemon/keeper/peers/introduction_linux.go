@@ -15,7 +15,7 @@ import (
 )
 
 // An introduction is the datagram in which one run of a keeper says to which site it belongs, and which addresses each of
-// its elections is for. Releases before 1.2 refuse it, and send none.
+// its elections is for.
 //
 //	magic "TS" · version 1 · 1 if it wants one in return · boot 8 · own address 16 · first VIP 16 · node (length 1, name)
 //	number of VIPs 1 · [ hash of its group 4 · hash of the VIP 4 ] · site · tag 16

@@ -10,7 +10,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/backoff"
 )
 
-// The pauses between introductions to one run. They grow, since an older release never answers and counts them as refused.
+// The pauses between introductions to one run. They grow, since a run that cannot hear this node never answers.
 const (
 	minIntroductionPause = 10 * time.Millisecond
 	maxIntroductionPause = 10 * time.Second

@@ -85,7 +85,7 @@ func (p *Peers) site(now time.Time) siteid.ID {
 	return siteid.New(p.addr, p.vips, p.join, peers)
 }
 
-// gossipedPeers returns the balancers that gossip knows, without those of other sites. Members of older releases may have
+// gossipedPeers returns the balancers that gossip knows, without those of other sites. Another member may have
 // let those in.
 func (p *Peers) gossipedPeers(now time.Time) []ipc.Balancer {
 	foreigners := p.roster.foreigners(now, learnedFor)
