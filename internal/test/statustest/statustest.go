@@ -39,7 +39,7 @@ func Status() status.Status {
 			{Name: "notify"},
 		},
 		Members: []status.Member{
-			{Name: "lb1", Role: "balancer", State: status.MemberAlive, Addr: netip.MustParseAddrPort("192.168.42.11:7946")},
+			{Name: "lb1", Role: "balancer", Version: "1.2.3", State: status.MemberAlive, Addr: netip.MustParseAddrPort("192.168.42.11:7946")},
 			{Name: "web1", Role: "agent", Version: "v1.0.0", State: status.MemberAlive, Addr: netip.MustParseAddrPort("192.168.42.21:7946"), Apps: []status.App{{Pool: "web", Addr: netip.MustParseAddrPort("192.168.42.21:3000"), Weight: 100, Drain: true}}, Tags: map[string]string{"zone": "a", "app": "shop"}},
 		},
 	}
