@@ -13,8 +13,8 @@ import (
 
 // Limits for announcements.
 const (
-	// leaveGossip is how long Leave waits for its goodbye to be gossiped. That usually includes one gossip tick of a
-	// balancer, which sends the goodbye to three members, and these pass it on.
+	// leaveGossip is how long Leave waits for its goodbye to be gossiped. A balancer usually gossips once within this
+	// time: it sends the goodbye to three members, which pass it on.
 	leaveGossip = 200 * time.Millisecond
 	// leaveEnd is how long Leave then waits for memberlist's own leave message to be gossiped: at least one gossip tick
 	// of an agent.
@@ -26,10 +26,10 @@ const (
 // ErrNotTold means that some balancers could not be informed directly.
 var ErrNotTold = errors.New("membership: not told directly")
 
-// SetMeta announces a new Meta: directly to every present balancer, and to all members by gossip. It returns when each
-// of these balancers has it or has failed for 3 s, or when ctx ends; gossip continues by itself. Calls run one after
-// the other. ErrMetaTooLarge, and errors about the content of Meta, mean that nothing was announced. ErrNotTold names
-// the balancers that will learn it only by gossip.
+// SetMeta announces a new Meta: directly to every live balancer, and to all members by gossip. It returns when each
+// direct send has succeeded or failed, which takes up to 3 s, or when ctx ends. The gossip continues in the background.
+// Concurrent calls are serialized. ErrMetaTooLarge, and errors about the content of Meta, mean that nothing was
+// announced. ErrNotTold names the balancers that will learn the new Meta only by gossip.
 func (c *Cluster) SetMeta(ctx context.Context, meta Meta) error {
 	c.announcing <- struct{}{}
 	defer func() { <-c.announcing }()
@@ -44,8 +44,9 @@ func (c *Cluster) SetMeta(ctx context.Context, meta Meta) error {
 	return c.announce(ctx, next, b, time.Nanosecond)
 }
 
-// announce makes next, whose encoding is b, this node's announcement, and sends it directly to the balancers. gossip
-// limits how long it waits for memberlist to spread the announcement. The caller must hold c.announcing.
+// announce makes next, whose encoding is b, this node's announcement, and sends it directly to the balancers. The
+// argument gossip limits how long it waits for memberlist to spread the announcement. The caller must hold
+// c.announcing.
 func (c *Cluster) announce(ctx context.Context, next announcement, b []byte, gossip time.Duration) error {
 	c.ownStatement = next
 	c.metaBytes.Store(&b)
@@ -70,7 +71,7 @@ func (c *Cluster) announce(ctx context.Context, next announcement, b []byte, gos
 	return err
 }
 
-// pushToBalancers sends b to every present balancer.
+// pushToBalancers sends the encoded announcement b to every other live balancer.
 func (c *Cluster) pushToBalancers(ctx context.Context, b []byte) error {
 	frame := encodeFrame(framePush, c.wire, b)
 	var (
@@ -129,7 +130,8 @@ func (c *Cluster) sendFrame(ctx context.Context, name string, frame []byte) erro
 	return nil
 }
 
-// nodeOf returns the present run of the member called name.
+// nodeOf returns the memberlist node of the member called name. It fails if that member is unknown, has failed or has
+// left.
 func (c *Cluster) nodeOf(name string) (*memberlist.Node, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,9 +145,9 @@ func (c *Cluster) nodeOf(name string) (*memberlist.Node, error) {
 	return e.current.node(), nil
 }
 
-// Leave says goodbye: directly to every balancer, and to all members by gossip. It takes at most 0.7 s, or until ctx
-// ends. Balancers that do not answer can add 3 s; the error names them. Afterwards the Cluster can only be closed. To
-// come back, Open another one; that is possible at once.
+// Leave announces that this member is leaving: directly to every balancer, and to all members by gossip. It normally
+// takes at most 0.7 s, and returns earlier if ctx ends. Balancers that do not answer can add 3 s, and the error names
+// them. Afterwards the Cluster can only be closed. To rejoin, Open a new Cluster; there is no need to wait first.
 func (c *Cluster) Leave(ctx context.Context) error {
 	c.announcing <- struct{}{}
 	defer func() { <-c.announcing }()

@@ -48,8 +48,8 @@ const (
 	flagWeightStated             // App.WeightStated
 )
 
-// announcement is what a member says about itself. Among the announcements of one run, the one with the highest seq
-// counts, whether it arrived by gossip or directly.
+// announcement is what a member says about itself. Of all announcements that the member has made since it started, the
+// one with the highest seq counts, whether it arrived by gossip or directly.
 type announcement struct {
 	meta Meta
 	site siteid.ID
@@ -98,7 +98,8 @@ func (s announcement) encode() ([]byte, error) {
 	return appendReasons(appendFailing(b, m.Apps), m.Apps), nil
 }
 
-// appendFailing appends as many addresses of failing apps as MaxMeta has room for.
+// appendFailing appends a fieldFailing for each app whose Failing address is set. It leaves out the fields that would
+// make b longer than MaxMeta.
 func appendFailing(b []byte, apps []App) []byte {
 	for i, a := range apps {
 		if !a.Failing.IsValid() {
@@ -193,7 +194,9 @@ func decodeAnnouncement(b []byte) (announcement, error) {
 	if len(b) == 0 || b[0] != metaVersion {
 		return s, fmt.Errorf("meta is not of version %d", metaVersion)
 	}
-	var seen [fieldSite + 1]bool // by tag; fieldTag, fieldApp and those from fieldVIP on may be repeated
+	// seen marks the field tags read so far, to refuse duplicates. fieldTag, fieldApp, fieldVIP and all higher tags may
+	// be repeated.
+	var seen [fieldSite + 1]bool
 	for b = b[1:]; len(b) > 0; {
 		tag := b[0]
 		value, rest, ok := cutBytes(b[1:])
@@ -316,7 +319,8 @@ func cleanText(s string) bool {
 	return true
 }
 
-// maxName is the longest name of a member in bytes. With the suffix for the run, a wire name has at most 128 bytes.
+// maxName is the longest name of a member in bytes. With the suffix that newWireName adds, a name stays within 128
+// bytes.
 const maxName = 64
 
 // checkName refuses names that could be confused with wire names, or that do not fit into a log line or a host name.
@@ -337,13 +341,13 @@ func checkName(name string) error {
 	return nil
 }
 
-// newWireName returns the wire name for a run that starts now: the name by which memberlist knows that run. Two random
-// characters distinguish hosts that start in the same millisecond.
+// newWireName returns the wire name of a member that starts now. That is the member's node name in memberlist, and it
+// differs after each restart. Two random characters distinguish hosts that start in the same millisecond.
 func newWireName(name string, now time.Time) string {
 	return name + "#" + strconv.FormatInt(now.UnixMilli(), 36) + "-" + rand.Text()[:2]
 }
 
-// parseWireName splits a wire name into the member's name and the start of its run, in Unix ms by that host's clock.
+// parseWireName splits a wire name into the member's name and its start time, in Unix ms by the member's own clock.
 func parseWireName(wire string) (name string, start int64, err error) {
 	name, run, ok := strings.Cut(wire, "#")
 	if !ok || len(run) > 16 {
@@ -369,9 +373,9 @@ const (
 	frameAnswer  = 4 // the answer to a relayed datagram
 	frameCommand = 5 // a command
 	frameReport  = 6 // the result of a command
-	frameProbe   = 7 // a request to probe a member; the body is that member's wire name, as in the next two kinds
-	frameAlive   = 8 // the member has answered the requested probe
-	frameSilent  = 9 // the member has not answered the requested probe
+	frameProbe   = 7 // a request to probe the member whose wire name is the body
+	frameAlive   = 8 // the reply to frameProbe, with the same body, if the member has answered
+	frameSilent  = 9 // the reply to frameProbe, with the same body, if the member has not answered
 )
 
 func encodeFrame(kind byte, wire string, body []byte) []byte {

@@ -23,10 +23,10 @@ import (
 const (
 	commandTries    = 3               // how many times a command is sent to a member that does not answer
 	commandTimeout  = 2 * time.Second // how long each try waits for the answer
-	maxSending      = 32              // members to which a command is being sent at once
-	maxExecuting    = 16              // commands carried out at once; more are dropped, and repeated by the sender
-	maxSeen         = 1024            // commands remembered, so that none is carried out twice
-	maxCommandError = 200             // bytes of an error's text
+	maxSending      = 32              // how many members a command is sent to concurrently
+	maxExecuting    = 16              // limit of concurrent commands; more are dropped, and the sender retries
+	maxSeen         = 1024            // how many finished commands are remembered, to recognize repeats
+	maxCommandError = 200             // the longest error text in a report, in bytes
 )
 
 // The kinds of command.
@@ -40,11 +40,12 @@ const (
 	cmdSigned               // the body is a command of another kind, with a signature; see sign
 )
 
-// command is a request from one member to one run of another member. It names the target run, and the receiver
-// remembers its id. So an eavesdropper can neither replay a recorded command nor send it to another member.
+// command is a request from one member to another. It names its receiver by the wire name, which changes with each
+// restart, and the receiver remembers the command's id. So an eavesdropper can neither replay a recorded command nor
+// send it to another member.
 type command struct {
 	id     uint64
-	target string // wire name of the run that is to carry out the command
+	target string // wire name of the receiver
 	op     byte
 	body   []byte
 }
@@ -107,7 +108,7 @@ type commands struct {
 	waiting   map[uint64]pendingCommand
 	seen      map[seenCommand]bool // true for a command that was carried out, false for one under way
 	oldest    []doneCommand        // the commands in seen that were carried out, oldest first
-	forgotten time.Time            // when the newest command that is no longer in seen was carried out
+	forgotten time.Time            // when the command last evicted from seen was carried out
 	executing int
 }
 
@@ -117,7 +118,7 @@ type doneCommand struct {
 }
 
 type pendingCommand struct {
-	target string // wire name of the receiver; a report from any other run is ignored
+	target string // wire name of the receiver; a report from any other sender is ignored
 	report chan report
 }
 
@@ -130,8 +131,8 @@ func newCommands() *commands {
 	return &commands{waiting: map[uint64]pendingCommand{}, seen: map[seenCommand]bool{}}
 }
 
-// admit reports whether a command may be carried out now, and whether it was carried out before. If ok is true, the
-// caller must call done afterwards.
+// admit reports whether a command may be carried out now (ok), and whether it was carried out before (again). If ok is
+// true, the caller must call done afterwards.
 func (o *commands) admit(s seenCommand) (ok, again bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -144,7 +145,7 @@ func (o *commands) admit(s seenCommand) (ok, again bool) {
 	return true, again
 }
 
-// done ends a command. If it was carried out, it is remembered.
+// done ends a command that admit has accepted. If carriedOut is set, it remembers the command, to recognize repeats.
 func (o *commands) done(s seenCommand, carriedOut bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -164,7 +165,7 @@ func (o *commands) done(s seenCommand, carriedOut bool) {
 	o.oldest = append(o.oldest, doneCommand{s, time.Now()})
 }
 
-// remembersSince reports whether every command that was carried out since then is still remembered.
+// remembersSince reports whether every command that was carried out at or after the given time is still remembered.
 func (o *commands) remembersSince(then time.Time) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -184,7 +185,7 @@ func (o *commands) reported(wire string, r report) bool {
 	return true
 }
 
-// target is a run that gets a command.
+// target is the receiver of a command.
 type target struct {
 	name string
 	addr netip.AddrPort
@@ -192,8 +193,8 @@ type target struct {
 	node *memberlist.Node
 }
 
-// targets returns every present run except this node's own, sorted by name. If several runs have one name, it returns
-// all of them.
+// targets returns all live members except this node, sorted by name. If several live processes use one member name, it
+// returns each of them.
 func (c *Cluster) targets() []target {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -210,7 +211,8 @@ func (c *Cluster) targets() []target {
 	return all
 }
 
-// sendCommandToAll sends one command to each target. It passes each result to the callback with, one call at a time.
+// sendCommandToAll sends one command to each target. The last argument is a callback that gets each result, with the
+// index of its target. Calls of the callback never overlap.
 func (c *Cluster) sendCommandToAll(ctx context.Context, targets []target, op byte, body []byte, with func(i int, r report, err error)) {
 	var (
 		senders errgroup.Group
@@ -287,7 +289,7 @@ func (c *Cluster) roundTrip(ctx context.Context, t target, o command) (report, e
 	return report{}, failed
 }
 
-// handleCommand takes the body of a frameCommand from the run with this wire name. It carries out the command in a
+// handleCommand handles the body of a frameCommand from the member called wire. It carries out the command in a
 // goroutine, which sends a report back. It does not block.
 func (c *Cluster) handleCommand(wire string, body []byte) {
 	var signed *signature
@@ -333,8 +335,8 @@ func (c *Cluster) handleCommand(wire string, body []byte) {
 	}
 }
 
-// commandSender returns the node of the run with this wire name, and the role that it claims. The node is nil unless
-// the run is present and is not this node.
+// commandSender returns the memberlist node of the member called wire, and the role that the member claims. The node is
+// nil if that member is unknown, has failed or left, or is this node.
 func (c *Cluster) commandSender(wire string) (*memberlist.Node, Role) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -373,8 +375,8 @@ func (c *Cluster) execute(from string, role Role, o command, again bool) (report
 const MaxQuestion = 60 << 10
 
 // Ask sends question to the member called name by TCP, and returns the answer of its Config.Answer. It tries up to
-// three times, for 2 s each, so the member may answer a question more than once. It returns ErrUnknownMember if no such
-// member is there, the error of the member's Config.Answer, or why there is no answer.
+// three times, for 2 s each, so the member may answer a question more than once. The error is ErrUnknownMember if no
+// live member has that name. Other errors come from the member's Config.Answer, or say why no answer arrived.
 func (c *Cluster) Ask(ctx context.Context, name string, question []byte) ([]byte, error) {
 	return c.AskAt(ctx, name, netip.AddrPort{}, question)
 }
@@ -403,7 +405,8 @@ func (c *Cluster) AskAt(ctx context.Context, name string, addr netip.AddrPort, q
 // too.
 func (c *Cluster) Encrypted() bool { return c.ring.keys != nil }
 
-// targetOf returns the present run of the member called name.
+// targetOf returns the member called name as the receiver of a command. It fails if that member is unknown, has failed
+// or has left.
 func (c *Cluster) targetOf(name string) (target, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -450,7 +453,7 @@ type UserEvent struct {
 	From    string // the name that the sending member claims
 }
 
-// Broadcast sends a user event directly by TCP to every present member, including this one. It tries each member up to
+// Broadcast sends a user event directly by TCP to every live member, including this one. It tries each member up to
 // three times; no member accepts the event twice. It returns how many members have the event, and an error that names
 // the others. Members that do not answer delay the return by 6 s for every 32 of them, unless ctx ends first.
 func (c *Cluster) Broadcast(ctx context.Context, name string, payload []byte) (int, error) {
@@ -478,8 +481,8 @@ func (c *Cluster) Broadcast(ctx context.Context, name string, payload []byte) (i
 	return len(targets) + 1, nil
 }
 
-// UserEvents delivers the events that were sent with Broadcast. At most 256 wait; more are refused, which the sender
-// learns. The channel is closed when Run returns.
+// UserEvents delivers the events that were sent with Broadcast. Up to 256 unread events are queued. Further events are
+// refused, and the sender's Broadcast returns an error. The channel is closed when Run returns.
 func (c *Cluster) UserEvents() <-chan UserEvent { return c.userEvents }
 
 // queueUserEvent decodes a user event and queues it for UserEvents. It fails if the queue is full.

@@ -35,9 +35,10 @@
 //
 //   - A member is one process in the cluster. It is a balancer, or an agent that announces the apps of its host.
 //   - A seed is the address of a member through which a new member joins the cluster.
-//   - A member is present while it is alive or suspect. Otherwise it has failed, or has left gracefully.
-//   - A run is one life of a member's process. A member keeps its name from run to run. The code also calls a run
-//     an incarnation.
+//   - A member is live while it is alive or suspect; [State.Present] tests for that. Otherwise it has failed, or has
+//     left gracefully.
+//   - An incarnation is one life of a member's process, from its start to its end. A member keeps its name when it
+//     restarts. (memberlist's incarnation numbers are something else.)
 //   - A site is one installation of a cluster. A cloned cluster has the same keys, but is another site; see Config.VIPs.
 //   - A gossip key encrypts all messages. A balancer's signing key proves who has sent a command.
 //   - An advert is a heartbeat of package election. This package only publishes the address at which a balancer
@@ -56,9 +57,9 @@
 //
 // # Guarantees
 //
-//   - Members can start in any order, and a partition heals by itself: [Cluster.Run] always goes on trying the seeds and
-//     the members that it has known. (memberlist alone never rejoins after a partition.) Config.Snapshot keeps the
-//     addresses of those members for the next run.
+//   - Members can start in any order, and a partition heals by itself: [Cluster.Run] always goes on trying the seeds
+//     and the members that it has known. (memberlist alone never rejoins after a partition.) Config.Snapshot keeps the
+//     addresses of those members across a restart.
 //   - [Cluster.Events] arrive in order, and none is lost. Its comment explains how the queue is bounded.
 //   - A change of Meta goes to every balancer directly by TCP, and also to all members by gossip. Each member also
 //     exchanges its whole state with each balancer once by TCP, so that a balancer's list does not depend on a few UDP
@@ -94,15 +95,16 @@
 //     TrustedKeys it obeys every member that claims to be a balancer. [Cluster.Send] and answers are never signed.
 //   - This package does not decide which balancer is active. Package election has its own key.
 //   - The code that fills a pool with members decides from which networks those members may come.
-//   - A hostile member can give any address as its advert address. Each member then sends up to 1600 datagrams of 1200
-//     bytes per second there, one for each that the hostile member sends.
+//   - A hostile member can give any address as its advert address. Other members then relay the hostile member's
+//     datagrams to that address, one for one. Each member relays at most 1600 datagrams of 1200 bytes per second.
 //   - Decoding is bounded and fuzzed. Names, addresses and texts are checked before other code sees them.
-//   - New members are admitted at a limited rate: 2048 at once, then 200 per second, and 256 live ones at one address. So a
-//     flood of invented members displaces no known member, but real new members may have to wait.
+//   - New members are admitted at a limited rate: a burst of 2048, then 200 per second. At most 256 live members may
+//     share one address. So a flood of invented members displaces no known member, but real new members may have to
+//     wait.
 package membership
 
 // memberlist identifies a node only by its name, and refuses a known name at a new address until the old node was found
-// dead. So each run of a member has its own node name, the "wire name": "s1#<start in ms, base 36>-<random>". This
-// package combines the runs of one member name into one [Member]. A restart is therefore seen at once, is never
-// confused with old gossip about the previous run, and need not wait until memberlist allows a dead node's name to be
-// reused.
+// dead. So a member takes a new node name each time it starts: "s1#<start in ms, base 36>-<random>". That is the "wire
+// name" of this incarnation. This package combines the incarnations of one member name into one [Member]. A restart is
+// therefore seen at once, is never confused with old gossip about the previous incarnation, and need not wait until
+// memberlist allows a dead node's name to be reused.

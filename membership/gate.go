@@ -9,15 +9,16 @@ import (
 	"time"
 )
 
-// This file applies Config.Admit. The source of a connection or a datagram is checked before memberlist sees it. That
-// does not cover what admitted members say about others, so a balancer also checks the addresses in that gossip.
+// This file applies Config.Admit. The source of a connection or a datagram is checked before memberlist sees it. But an
+// admitted member can still gossip about hosts that are not admitted, so a balancer also checks the addresses within
+// gossip.
 
 var errNotAdmitted = errors.New("without a gossip key, that address may not join")
 
 // seedAddrs holds the addresses of the configured seeds, which are always admitted. It is safe for concurrent use.
 type seedAddrs struct {
 	mu     sync.Mutex
-	byText map[string][]netip.AddrPort // by seed; for a seed that is a name, the result of its last lookup
+	byText map[string][]netip.AddrPort // keyed by seed.text; a DNS name has the addresses of its last lookup
 }
 
 // configure replaces the seeds. A name that was a seed before keeps the addresses of its last lookup.

@@ -18,7 +18,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
-// maxAddrs is how many addresses of one name are tried at a time.
+// maxAddrs limits how many addresses are tried when a seed's DNS name resolves to many.
 const maxAddrs = 32
 
 // Join tries each of the seeds (as in Config.Seeds) now, and returns nil if a member answers at one of them. It does
@@ -108,7 +108,7 @@ func (c *Cluster) joinAddr(ctx context.Context, addr netip.AddrPort, connected *
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if c.cfg.Meta.Role == RoleBalancer && !c.admits(addr.Addr()) { // addr may come from an earlier run's snapshot
+	if c.cfg.Meta.Role == RoleBalancer && !c.admits(addr.Addr()) { // addr may come from an old snapshot
 		return fmt.Errorf("membership: %v: %w", addr, errNotAdmitted)
 	}
 	connected.Store(false)
@@ -162,7 +162,7 @@ func (c *Cluster) isSelf(addr netip.AddrPort) bool {
 	return false
 }
 
-// probe reports whether the run with this wire name answers at addr now. It tries three times.
+// probe reports whether the member called wire answers a ping at addr. It tries three times.
 func (c *Cluster) probe(ctx context.Context, wire string, addr netip.AddrPort) bool {
 	for range 3 {
 		if ctx.Err() != nil {
@@ -182,17 +182,17 @@ const (
 	minRejoinInterval     = 100 * time.Millisecond
 
 	// The pauses between attempts to reach one address, relative to RejoinInterval.
-	slowFactor    = 10 // the pause grows to this many intervals if the address is not urgent
-	reachedFactor = 30 // an address that answered is tried again after this many intervals: it may be a VIP, and move
-	busyFactor    = 4  // the pause grows to this many intervals if the member accepts connections but does not answer
-	urgentFactor  = 4  // while no other balancer answers, an urgent address is tried this many times per interval
+	slowFactor    = 10 // the longest pause, in intervals, for an ordinary address (see rejoiner.urgent)
+	reachedFactor = 30 // the pause, in intervals, after an address has answered; it may be a VIP that moves later
+	busyFactor    = 4  // the longest pause, in intervals, if the member accepts connections but does not answer
+	urgentFactor  = 4  // attempts per interval at a balancer's likely address, while no other balancer answers
 
 	firstRound   = 3 * time.Second // SeedsTried is closed after this time at the latest
-	maxTrying    = 16              // attempts under way at once
-	maxTryingOne = 4               // attempts under way at once for one address
+	maxTrying    = 16              // the most attempts in parallel, in total
+	maxTryingOne = 4               // the most attempts in parallel to one address
 
-	// In a cluster of more than fewMembers, the first state exchange with a balancer is delayed by a random time of up to
-	// syncSpreadPerMember for each further member; see initialDelay.
+	// A large cluster delays the first state exchange with a balancer by a random time; see initialDelay. The longest
+	// delay grows by syncSpreadPerMember for each member beyond the first fewMembers.
 	syncSpreadPerMember = 4 * time.Millisecond
 	fewMembers          = 16
 
@@ -218,12 +218,12 @@ type attemptResult struct {
 	connected bool
 }
 
-// rejoiner is the rejoin loop. It keeps trying to reach the seeds, members that were found dead, and members that an
-// earlier run knew. It leaves an address alone if a member is present there, with two exceptions. First, it exchanges
-// this node's state with each balancer once by TCP, because gossip sends a message only a few times to random members,
-// and in a small cluster with a dead member all of these messages may be lost. Second, it tries a balancer that has
-// missed a probe before that balancer is declared dead, because the balancer may have restarted, and its new run then
-// knows no other member.
+// rejoiner is the rejoin loop. It keeps trying to reach the seeds, members that were found dead, and the members in the
+// snapshot file. It leaves an address alone if a live member is there, with two exceptions. First, it exchanges this
+// node's state with each balancer once by TCP, because gossip sends a message only a few times to random members, and
+// in a small cluster with a dead member all of these messages may be lost. Second, it tries a balancer that has missed
+// a probe before that balancer is declared dead, because the balancer may have restarted, and then knows no other
+// member.
 //
 // The pause between attempts starts at an eighth of RejoinInterval, and doubles. Without a balancer no app can be
 // served. So while no other balancer answers, the seeds, and balancers that are dead or silent, are urgent: they are
@@ -238,7 +238,8 @@ type rejoiner struct {
 	c     *Cluster
 	seeds []seed
 
-	// remembered holds the addresses from the snapshot. They are dropped once another balancer is present; see recall.
+	// remembered holds the addresses from the snapshot. They are dropped once this node knows another live balancer;
+	// see recall.
 	remembered []netip.AddrPort
 	// fallback holds what an agent tries while no balancer answers it: the VIPs that it has learned, then the addresses
 	// in remembered. Otherwise fallback is nil.
@@ -247,10 +248,10 @@ type rejoiner struct {
 	tries       map[string]*attemptState
 	results     chan attemptResult
 	running     int       // attempts under way
-	attached    bool      // another balancer is present
+	attached    bool      // this node knows another live balancer
 	confirmed   bool      // another balancer has answered this node's last probe
 	alone       bool      // logAlone has logged that no seed answers
-	keyWarnedAt time.Time // when it was last logged that keys differ
+	keyWarnedAt time.Time // when a mismatch of gossip keys was last logged
 }
 
 func newRejoiner(c *Cluster, seeds []seed, remembered []netip.AddrPort) *rejoiner {
@@ -348,9 +349,10 @@ func (r *rejoiner) start(ctx context.Context) time.Duration {
 	return next.Sub(now)
 }
 
-// rest returns the least time between two attempts to reach a failed member: half the time since it failed. Most such
-// members are gone for good, and each attempt causes ARP or NDP requests on the whole segment. A partition still heals
-// at once, because rest is zero for seeds, and for urgent addresses while no balancer answers this node.
+// rest returns the minimum pause between two attempts to reach a member that failed a while ago. The pause is half the
+// time since the failure, up to a limit. Most such members are gone for good, and each attempt causes ARP or NDP
+// requests on the whole segment. A partition still heals quickly, because seeds get no such pause. Nor do the likely
+// addresses of balancers (see urgent), while no balancer answers this node.
 func (r *rejoiner) rest(s seed, known joinState, now time.Time) time.Duration {
 	failedAt, failed := known.failedAt[s.addr]
 	absence := now.Sub(failedAt)
@@ -391,9 +393,10 @@ func (r *rejoiner) addrsOfInterest() []netip.AddrPort {
 // recall updates r.remembered and r.fallback.
 func (r *rejoiner) recall(known joinState) {
 	agent := r.c.cfg.Meta.Role == RoleAgent
-	// The snapshot's addresses are no longer needed once a balancer is present, and not to be trusted once this node
-	// has met another site. An agent drops them at once. A balancer first tries each address once: gossip would
-	// normally find those members, but two balancers that start together know no other member.
+	// Drop the snapshot's addresses once a live balancer is known, since they are no longer needed. Also drop them once
+	// this node has met another site (a separate cluster with the same keys), since they may lead there. An agent drops
+	// them immediately. A balancer first tries each address once: gossip would normally find those members, but two
+	// balancers that start together know no other member.
 	if known.balancers > 0 || r.c.metOtherSite.Load() {
 		r.remembered = slices.DeleteFunc(r.remembered, func(a netip.AddrPort) bool {
 			t := r.tries[a.String()]
@@ -456,8 +459,8 @@ func (r *rejoiner) finish(res attemptResult) {
 	}
 }
 
-// urgent reports whether a balancer is expected at s. That includes the first address of r.fallback, which is a VIP or
-// a balancer's address.
+// urgent reports whether a balancer is expected at s. That is so for a seed, for the address of a balancer that has
+// failed or missed a probe, and for the first address of r.fallback, which is a VIP or a balancer's address.
 func (r *rejoiner) urgent(s seed, known joinState) bool {
 	return r.isSeed(s) || slices.Index(r.fallback, s.addr) == 0 ||
 		slices.Contains(known.failedBalancers, s.addr) || slices.Contains(known.silent, s.addr)
@@ -467,8 +470,8 @@ func (r *rejoiner) isSeed(s seed) bool {
 	return slices.ContainsFunc(r.seeds, func(o seed) bool { return o.text == s.text })
 }
 
-// forget drops the attempt state of addresses that need no more attempts. That includes seeds at which a member is
-// present, so that such a seed is tried again without a pause if its member vanishes.
+// forget drops the attempt state of addresses that need no more attempts. A seed needs none while a live member is
+// there. Without its old state, that seed is retried immediately if the member vanishes.
 func (r *rejoiner) forget(known joinState, elsewhere []netip.AddrPort) {
 	keep := make(map[string]bool, len(r.seeds)+len(elsewhere))
 	for _, s := range r.seeds {
@@ -484,9 +487,9 @@ func (r *rejoiner) forget(known joinState, elsewhere []netip.AddrPort) {
 	}
 }
 
-// logAttached records whether another balancer is present, and logs when that changes. When the last balancer
-// disappears or stops answering, it also resets the pauses so that the addresses are tried at once: an unknown balancer
-// may be behind the VIP.
+// logAttached records whether this node knows another live balancer, and logs when that changes. When the last balancer
+// disappears or stops answering, it also resets the pauses so that the addresses are tried immediately: an unknown
+// balancer may be behind the VIP.
 func (r *rejoiner) logAttached(known joinState) {
 	was, heard := r.attached, r.confirmed
 	r.attached, r.confirmed = known.balancers > 0, known.confirmed > 0
@@ -532,18 +535,18 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// Constants of an agent's watch.
+// Constants of Cluster.watch, the loop in which an agent pings its balancers.
 const (
 	// watchInterval is the pause between two pings if there is one balancer. With n balancers the pause is 2n-1 times as
 	// long.
 	watchInterval = 300 * time.Millisecond
-	// watchShare is the least pause for each member of the cluster. So in a large cluster all balancers together get
-	// about 200 pings a second.
+	// watchShare times the number of members is the shortest pause between two pings of one agent. So however large the
+	// cluster is, all balancers together get about 200 pings a second.
 	watchShare = 5 * time.Millisecond
 	// maxWatched is how many balancers are watched. If there are more, they are chosen at random.
 	maxWatched = 8
-	// watchLate is how much longer than its timeout a wait may take. If it takes longer still, this process was stalled,
-	// and the missing answer proves nothing.
+	// watchLate is how far a wait for a ping's answer may overrun its timeout. A longer overrun means that this process
+	// was stalled, so the missing answer proves nothing.
 	watchLate = 200 * time.Millisecond
 )
 
@@ -571,21 +574,22 @@ func (c *Cluster) watch(ctx context.Context) {
 	}
 }
 
-// endpoint is the gossip address of a run.
+// endpoint is a member's wire name (its node name in memberlist) and its gossip address.
 type endpoint struct {
 	wire string
 	addr netip.AddrPort
 }
 
-// nextEndpoint sorts all by wire name, and returns the endpoint that follows the wire name last. It wraps around at the
-// end.
+// nextEndpoint sorts all by wire name, and returns the first endpoint whose wire name sorts after last. If there is
+// none, it wraps around to the first endpoint.
 func nextEndpoint(last string, all []endpoint) endpoint {
 	slices.SortFunc(all, func(a, b endpoint) int { return strings.Compare(a.wire, b.wire) })
 	i := slices.IndexFunc(all, func(p endpoint) bool { return p.wire > last })
 	return all[max(i, 0)]
 }
 
-// watched returns up to maxWatched present balancers, in random order, and the number of runs in the table.
+// watched returns up to maxWatched live balancers, in random order. members is the size of the cluster, counted as the
+// incarnations in the table.
 func (c *Cluster) watched() (balancers []endpoint, members int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -597,10 +601,10 @@ func (c *Cluster) watched() (balancers []endpoint, members int) {
 	return balancers, len(c.table.incarnations)
 }
 
-// checkBalancer pings a balancer, records the result, and reports whether the balancer answered. A balancer that does
-// not answer becomes suspect only if last is set, and only if this process was not stalled during the ping. Stalls
-// happen when a machine starts hundreds of apps at once, and each of their agents would then request the balancer's
-// whole state again.
+// checkBalancer pings a balancer, records the result, and reports whether the balancer answered. last says that this is
+// the final try: only then does a missing answer make the balancer suspect. A missing answer is ignored if this process
+// was stalled during the ping. Stalls happen when a machine starts hundreds of apps at once, and each of their agents
+// would then request the balancer's whole state again.
 func (c *Cluster) checkBalancer(ctx context.Context, b endpoint, last bool) (answers bool) {
 	asked := time.Now()
 	answer := make(chan error, 1)

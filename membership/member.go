@@ -19,7 +19,7 @@ type State uint8
 // The states of a member. The zero State is not valid.
 const (
 	StateAlive   State = iota + 1 // answers, or was last heard of as alive
-	StateSuspect                  // did not answer this node's last probe; still counts as present
+	StateSuspect                  // did not answer this node's last probe; still counts as part of the cluster
 	StateFailed                   // found dead: it did not answer probes, and did not refute the suspicion
 	StateLeft                     // left gracefully, by Leave
 )
@@ -52,8 +52,8 @@ type Member struct {
 	Since time.Time // when the member entered this State, by this node's clock
 	Self  bool      // the member is this node
 
-	// Started is when the member's current run began, by the member's own clock. A changed value means that the member
-	// has restarted.
+	// Started is when the member's process last started, by the member's own clock. A changed value means that the
+	// member has restarted.
 	Started time.Time
 
 	// Namesake is the gossip address of a second live member with the same name, or zero if there is no such member.
@@ -110,7 +110,7 @@ func (k EventKind) String() string {
 type Event struct {
 	Kind   EventKind
 	Member Member         // as it is after the event
-	Other  netip.AddrPort // EventConflict: where the second member of this name gossips
+	Other  netip.AddrPort // for EventConflict, the gossip address of the second member with this name
 	At     time.Time
 }
 
@@ -120,7 +120,8 @@ type Message struct {
 	Payload []byte // at most MaxPayload bytes
 }
 
-// MaxMeta is the largest encoded Meta in bytes. memberlist allows no more and panics on more; SetMeta and Open refuse.
+// MaxMeta is the largest encoded Meta in bytes. memberlist would panic on a larger one, so SetMeta and Open return an
+// error instead.
 const MaxMeta = 512
 
 // MaxApps is how many apps one member announces at most.
@@ -160,7 +161,7 @@ func (r Role) String() string {
 // control characters.
 type Meta struct {
 	Role       Role
-	Apps       []App             // agents: at most MaxApps; the apps and their order stay the same during a run
+	Apps       []App             // agents: at most MaxApps; the apps and their order change only with a restart
 	Version    string            // the version of the member's program
 	AdvertAddr netip.AddrPort    // balancers: the address at which the balancer receives the election's adverts
 	Config     string            // balancers: a hash of the configuration in effect
@@ -189,8 +190,8 @@ type App struct {
 	WeightStated bool `json:",omitempty"`
 	// Reason says why Addr is zero, if the agent knows. It is shortened or left out if Meta has no room for it.
 	Reason string `json:",omitempty"`
-	// Failing is the app's address while Addr is zero because the app, which was healthy before and still runs, fails
-	// its check. It is left out if Meta has no room for it.
+	// Failing is set if an app that was healthy before fails its check, although it still runs. Addr is then zero, and
+	// Failing holds the app's address. It is left out if Meta has no room for it.
 	Failing netip.AddrPort `json:",omitzero"`
 }
 

@@ -25,10 +25,11 @@ const MaxRelayFanout = 8
 // Limits for this node's requests.
 const (
 	relayTimeout = exchangeTimeout + 100*time.Millisecond // how long to wait for answers
-	// maxRelayRequests is how many requests may wait for answers at once. An election that queries its peer every 2.5
-	// ms needs 240.
+	// maxRelayRequests is how many requests may wait for answers at the same time. An election that queries its peer
+	// every 2.5 ms makes 240 requests within one relayTimeout.
 	maxRelayRequests = 512
-	// maxGood is the number of targets for which the last successful relay is remembered.
+	// maxGood limits the size of relayRequests.good, which remembers for each target the member that last relayed an
+	// answer from it.
 	maxGood = 64
 )
 
@@ -44,10 +45,11 @@ type RelayAnswer struct {
 	Datagram []byte // 1 to MaxRelay bytes; a copy that the callback may keep
 }
 
-// Relay asks up to fanout members (1 to MaxRelayFanout) to send datagram (1 to MaxRelay bytes) by UDP to the balancer
-// whose Meta.AdvertAddr is to, and to return one answer. This is SWIM's indirect probe, for a broken direct path. A
-// member does so only if it sees that balancer as present itself, and waits 500 ms for the answer. Members do not read
-// the datagram, and any member could invent an answer. So the datagrams themselves must prove that they are genuine.
+// Relay asks up to fanout members (1 to MaxRelayFanout) to send datagram (1 to MaxRelay bytes) by UDP to a balancer,
+// and to return one answer. The argument to is that balancer's Meta.AdvertAddr. This is SWIM's indirect probe, for a
+// broken direct path. A member relays only if it considers that balancer live, and waits 500 ms for the answer. Members
+// do not read the datagram, and any member could invent an answer. So the datagrams themselves must prove that they are
+// genuine.
 //
 // The member that returned the last answer from the target is asked first. The others are chosen at random: first
 // members that answer probes, then suspected ones. Within each group agents come before balancers, since balancers are
@@ -96,8 +98,8 @@ func (c *Cluster) Relay(to netip.AddrPort, datagram []byte, fanout int, answered
 	return nil
 }
 
-// chooseRelays chooses up to n members to relay a datagram to the address to, in the order that Relay describes. good
-// is the wire name of the member that returned the last answer from there.
+// chooseRelays chooses up to n members to relay a datagram to the address to, in the order that Relay describes. The
+// member with the wire name good comes first: it has relayed the last answer from that address.
 func (c *Cluster) chooseRelays(to netip.AddrPort, n int, good string) []*memberlist.Node {
 	type candidate struct {
 		run  *incarnation
@@ -224,11 +226,12 @@ func (q *relayRequests) close() {
 	clear(q.waiting)
 }
 
-// Limits for the datagrams that this node relays for others, in total and for each member. A pair of balancers with the
-// shortest advert interval (5 ms, so a round of queries every 2.5 ms) needs 40 requests in one relayWindow.
+// Limits for the datagrams that this node relays for others, in total and for each member. For comparison, a balancer
+// that queries its peer at the highest rate (every 2.5 ms, with an advert interval of 5 ms) makes 40 requests in one
+// relayWindow.
 const (
 	exchangeTimeout       = 500 * time.Millisecond // how long to wait for an answer
-	maxRelaying           = 64                     // datagrams that wait for their answer, each on a socket
+	maxRelaying           = 64                     // datagrams in flight; each holds a socket until it is answered
 	maxRelayingPerMember  = 32
 	relayWindow           = 100 * time.Millisecond
 	maxRelayRate          = 160 // requests admitted per relayWindow
@@ -328,9 +331,9 @@ func (c *Cluster) handleRelay(wire string, body []byte) {
 	}
 }
 
-// mayRelay returns the node of the member called wire if that member may have a datagram relayed now, and otherwise
-// nil. The member must be present, and the target must be the advert address of a present balancer. So nobody can use
-// members to reach any other address.
+// mayRelay checks whether the member called wire may have a datagram relayed to the given address now. If so, it
+// returns that member's node, and otherwise nil. The member must be live and within its rate limit. The address must be
+// the Meta.AdvertAddr of a live balancer, so that nobody can use members to reach any other address.
 func (c *Cluster) mayRelay(wire string, to netip.AddrPort) *memberlist.Node {
 	if !c.relayServer.admit(wire, time.Now()) {
 		return nil
@@ -349,7 +352,7 @@ func (c *Cluster) mayRelay(wire string, to netip.AddrPort) *memberlist.Node {
 	return nil
 }
 
-// exchange is the default of Config.Exchange. It opens a new socket.
+// exchange sends datagram from a new UDP socket, and returns the first answer. It is the default of Config.Exchange.
 func exchange(ctx context.Context, to netip.AddrPort, datagram []byte) ([]byte, error) {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))
 	if err != nil {

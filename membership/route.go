@@ -7,7 +7,7 @@ import (
 )
 
 // NetworkIsUp reports whether it is safe to choose the advertised address now: the Config gives the address, or the
-// host has a route to a seed. Choosing too early is harmful, because a member keeps the address for its whole run, and
+// host has a route to a seed. Choosing too early is harmful, because a member keeps the address until it restarts, and
 // a host that is still booting may only have the address of a container bridge. NetworkIsUp sends nothing, but it may
 // look up the names of seeds.
 func (cfg Config) NetworkIsUp() bool {
@@ -32,7 +32,8 @@ func (s hostNetwork) reaches(seeds []string, uplink bool) bool {
 		addrs, _ := s.resolve(parsed)
 		for _, addr := range addrs {
 			from, routed := s.source(addr)
-			makeshift := from.IsLinkLocalUnicast() && !addr.Addr().IsLinkLocalUnicast() // as on a host that waits for DHCP
+			// If the source is link-local but the seed is not, this host probably still waits for DHCP.
+			makeshift := from.IsLinkLocalUnicast() && !addr.Addr().IsLinkLocalUnicast()
 			if routed && !makeshift {
 				return true
 			}

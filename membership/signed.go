@@ -19,8 +19,8 @@ import (
 //  3. The sender sends it again as a cmdSigned, whose signature covers the challenge, the wire names of both ends,
 //     the command's id and the command.
 //
-// A recorded command therefore cannot be replayed to any other member or run, nor after challengeTime. Until then the
-// receiver remembers the command's id, and so recognizes a replay.
+// A recorded command therefore cannot be replayed to another member, or to the same member after a restart. It also
+// expires after challengeTime. Until then the receiver remembers the command's id, and so recognizes a replay.
 
 // challengeTime is how long a challenge is valid. It covers all tries of a command.
 const challengeTime = 2 * commandTries * commandTimeout
@@ -28,7 +28,7 @@ const challengeTime = 2 * commandTries * commandTimeout
 // ErrNotSigned means that a member obeys only commands that are signed with a key that it trusts.
 var ErrNotSigned = errors.New("it needs a signature by its balancer key; run the command on a balancer that has that key and the newest version")
 
-// challenges issues and checks challenges. A challenge is the time since the start of this run, followed by an HMAC of
+// challenges issues and checks challenges. A challenge is the time since this member started, followed by an HMAC of
 // that time, so issued challenges need not be stored.
 type challenges struct {
 	began  time.Time
@@ -50,7 +50,7 @@ func (c challenges) issue(now time.Time) []byte {
 	return h.Sum(b)[:challengeSize]
 }
 
-// issuedAt returns when a challenge was issued, and whether this run has really issued it. The challenge must have
+// issuedAt returns when a challenge was issued, and whether c has really issued it. The challenge must have
 // challengeSize bytes.
 func (c challenges) issuedAt(challenge []byte) (time.Time, bool) {
 	at := c.began.Add(time.Duration(binary.BigEndian.Uint64(challenge)))

@@ -12,9 +12,9 @@ import (
 )
 
 // A site is one installation of a cluster. Members try addresses that nobody has configured: addresses from the
-// snapshot of an earlier run, and addresses of failed members. On a cloned machine, or once an address is reused, such
-// an address can lead to another site that has the same keys. So balancers announce an ID of their site (see package
-// siteid), and both ends of a join compare the IDs of the balancers that they know.
+// snapshot file, and addresses of failed members. On a cloned machine, or once an address is reused, such an address
+// can lead to another site that has the same keys. So balancers announce an ID of their site (see package siteid), and
+// both ends of a join compare the IDs of the balancers that they know.
 
 // maxCompared limits the balancers of each side that are compared.
 const maxCompared = 64
@@ -32,7 +32,7 @@ func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	return errOtherSite
 }
 
-// sitesOf returns the sites of the present balancers in another member's state.
+// sitesOf returns the sites of the live balancers in another member's state.
 func sitesOf(nodes []*memberlist.Node) (all []siteid.ID) {
 	for _, n := range nodes {
 		if n.State == memberlist.StateDead || n.State == memberlist.StateLeft || len(all) == maxCompared {
@@ -45,7 +45,7 @@ func sitesOf(nodes []*memberlist.Node) (all []siteid.ID) {
 	return all
 }
 
-// presentSites returns the sites of the present balancers, including this node.
+// presentSites returns the sites of the live balancers, including this node.
 func (c *Cluster) presentSites() (all []siteid.ID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -57,7 +57,7 @@ func (c *Cluster) presentSites() (all []siteid.ID) {
 	return all
 }
 
-// ownSite returns the site of this node, which gossips at self.
+// ownSite computes this node's site ID, which tells its cluster from clones. self is this node's gossip address.
 func (c *Cluster) ownSite(self netip.Addr) siteid.ID {
 	var peers []netip.Addr
 	for _, m := range c.Members() {

@@ -17,14 +17,14 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
 
-// Bounds of a snapshot, the file that keeps the addresses of members for the next run; see Config.Snapshot.
+// Bounds of a snapshot, the file that keeps the addresses of members across a restart; see Config.Snapshot.
 const (
 	maxSnapshot      = 32               // addresses in a snapshot
-	maxSnapshotBytes = 4096             // the file's size limit; the longest valid snapshot takes 1600
+	maxSnapshotBytes = 4096             // the file's size limit; a valid snapshot has at most 1600 bytes
 	snapshotInterval = 10 * time.Second // time between two checks for changes
-	firstSnapshot    = time.Second      // time between two checks until this run has written its first snapshot
+	firstSnapshot    = time.Second      // replaces snapshotInterval until this process has written a snapshot
 	snapshotRefresh  = time.Hour        // the snapshot is rewritten after this time, even without a change
-	snapshotAge      = keepFailed       // an older snapshot is ignored, since its addresses may lead into another cluster
+	snapshotAge      = keepFailed       // an older snapshot is ignored: it may lead into another cluster
 )
 
 // snapshotHead begins the first line of a snapshot, which ends with the Unix time in seconds. Each other line is the
@@ -64,7 +64,7 @@ func decodeSnapshot(b []byte) (addrs []netip.AddrPort, written time.Time, err er
 	return addrs, time.Unix(seconds, 0), nil
 }
 
-// loadMembers returns the addresses in the snapshot of an earlier run, if it can be used.
+// loadMembers returns the addresses in the snapshot file, or nil if there is no usable snapshot.
 func (c *Cluster) loadMembers() []netip.AddrPort {
 	s := c.snapshotStore()
 	if s == nil {
@@ -75,7 +75,7 @@ func (c *Cluster) loadMembers() []netip.AddrPort {
 		c.damaged = append(c.damaged, err)
 	}
 	switch {
-	case errors.Is(err, fs.ErrNotExist): // the first run
+	case errors.Is(err, fs.ErrNotExist): // no snapshot has been written yet
 	case err != nil:
 		c.log.Warn("the snapshot of members is ignored; the seeds are still tried", "path", s.name(), "err", err)
 	case len(addrs) > 0:
@@ -108,7 +108,7 @@ func loadSnapshot(s store, now time.Time, anyAge bool) ([]netip.AddrPort, error)
 }
 
 // keepSnapshot writes the addresses of the members to the snapshot, when a periodic check finds a change and when ctx
-// ends. The snapshot of an earlier run stays until another member is present.
+// ends. It does not overwrite the snapshot while this node knows no other live member.
 func (c *Cluster) keepSnapshot(ctx context.Context) {
 	s := c.snapshotStore()
 	if s == nil {
@@ -146,10 +146,10 @@ func (c *Cluster) keepSnapshot(ctx context.Context) {
 	}
 }
 
-// snapshotAddrs returns the addresses to store, in this order: the VIPs that an agent has learned, present balancers,
-// failed balancers, and present agents. It returns nil while no other member is present. If an agent sees no present
-// balancer, the first addresses of its previous snapshot, last, follow the VIPs, because they are the agent's way back
-// to the balancers.
+// snapshotAddrs returns the addresses to store, in this order: the VIPs that an agent has learned, live balancers,
+// failed balancers, and live agents. It returns nil while this node knows no other live member. last is the previous
+// snapshot. An agent that knows no live balancer keeps the first addresses of last, right after the VIPs, because they
+// are its way back to the balancers.
 func (c *Cluster) snapshotAddrs(last []netip.AddrPort) []netip.AddrPort {
 	type place struct {
 		addr netip.AddrPort
@@ -225,7 +225,7 @@ type openStore struct{ f *os.File }
 
 func (o openStore) name() string { return o.f.Name() }
 
-// load returns no snapshot if the file is empty, since it was then created for this run.
+// load returns os.ErrNotExist if the file is empty, since an empty file has just been created and holds no snapshot.
 func (o openStore) load() ([]byte, error) {
 	b, err := statefile.Read(o.f)
 	if err == nil && len(b) == 0 {

@@ -17,25 +17,26 @@ import (
 const (
 	keepFailed      = 24 * time.Hour // how long a failed member is shown and tried again
 	keepLeft        = time.Hour      // how long a member that left is shown
-	maxAbsent       = 1024           // failed and left members together
-	maxIncarnations = 16384          // runs that the table holds at once; further runs are refused
-	maxEarly        = 256            // entries in table.early
-	maxContenders   = 8              // runs of one name that duplicates returns
+	maxAbsent       = 1024           // the most members kept that have failed or left
+	maxIncarnations = 16384          // the most incarnations in the table; further ones are refused
+	maxEarly        = 256            // the most entries in table.early
+	maxContenders   = 8              // the most incarnations that table.duplicates returns for one name
 )
 
-// incarnation is one run of a member: one life of its process. memberlist treats each run as a separate node.
+// incarnation is one life of a member's process: each restart begins a new incarnation. memberlist treats each
+// incarnation as a separate node.
 type incarnation struct {
-	wire      string // the wire name, by which memberlist knows this run
-	start     int64  // when the run began, in Unix ms by its host's clock; comparable only between runs on one host
+	wire      string // the wire name, by which memberlist knows this incarnation
+	start     int64  // start time in Unix ms, by its host's clock; not comparable between hosts
 	addr      netip.AddrPort
 	announced announcement
 	raw       []byte // the announcement last gossiped, still encoded; memberlist owns it, so it must not be changed
-	alive     bool   // memberlist considers this run alive
+	alive     bool   // memberlist considers this incarnation alive
 
-	suspect     bool // the run has not answered this node's last probe
-	superseded  bool // a later run has the same address, so this run is gone, even while memberlist still lists it
-	synced      bool // this node has exchanged its whole state with the run, so the run knows this node
-	unreachable bool // Verify has found the run dead, even while memberlist still lists it
+	suspect     bool // this incarnation has not answered this node's last probe
+	superseded  bool // a newer incarnation has taken over the address, though memberlist may still list this one
+	synced      bool // this node has exchanged its whole state with this incarnation, which therefore knows it
+	unreachable bool // Verify has found this incarnation dead, though memberlist may still list it
 }
 
 func (r *incarnation) present() bool {
@@ -45,7 +46,8 @@ func (r *incarnation) present() bool {
 // awaitsGossip reports whether Verify has found r dead while memberlist still considers r alive.
 func (r *incarnation) awaitsGossip() bool { return r.alive && r.unreachable }
 
-// countedAt returns the address under which admission counts r towards maxPerAddr, or the zero Addr once r has ended.
+// countedAt returns the IP address at which r counts towards the limit maxPerAddr. It returns the zero Addr once
+// memberlist considers r dead.
 func (r *incarnation) countedAt() netip.Addr {
 	if !r.alive {
 		return netip.Addr{}
@@ -53,7 +55,7 @@ func (r *incarnation) countedAt() netip.Addr {
 	return r.addr.Addr()
 }
 
-// repeats reports whether n says only what is already known of r.
+// repeats reports whether n has the same address and the same encoded announcement as r.
 func (r *incarnation) repeats(n *memberlist.Node) bool {
 	ip, ok := netip.AddrFromSlice(n.Addr)
 	return ok && r.raw != nil && netip.AddrPortFrom(ip.Unmap(), n.Port) == r.addr && bytes.Equal(r.raw, n.Meta)
@@ -66,28 +68,28 @@ func (r *incarnation) node() *memberlist.Node {
 
 // entry is all that is known about one member name.
 type entry struct {
-	incarnations []*incarnation // the runs that memberlist considers alive, and also current
-	current      *incarnation   // the run that represents the member to the user; see choose
+	incarnations []*incarnation // those that memberlist considers alive, plus e.current even if it is dead
+	current      *incarnation   // the incarnation that represents the member to the user; see choose
 	shown        Member         // the Member that the user sees, built from current
-	conflict     string         // wire name of the second live run, once an EventConflict has reported it
+	conflict     string         // wire name of the rival incarnation that an EventConflict has reported, if any
 }
 
 // table combines memberlist's nodes into members, and derives the events. It is pure: it has no lock and no clock. Each
-// change is first applied to the runs. Then reconcile compares the resulting Member with the one shown before.
+// change is first applied to the incarnations. Then reconcile compares the resulting Member with the one shown before.
 type table struct {
 	self         string // this node's wire name
 	entries      map[string]*entry
 	incarnations map[string]*incarnation // by wire name
-	early        map[string]announcement // announcements sent directly by runs that gossip has not reported yet
+	early        map[string]announcement // announcements that arrived by TCP before gossip reported their sender
 	entry        *admission
-	mayConflict  bool // set when a name may have two live runs; see resolveConflicts
+	mayConflict  bool // set when a name may have two live incarnations; see resolveConflicts
 }
 
 func newTable(self string) *table {
 	return &table{self: self, entries: map[string]*entry{}, incarnations: map[string]*incarnation{}, early: map[string]announcement{}, entry: newAdmission()}
 }
 
-// markAlive records that memberlist considers the run with this wire name alive, at addr and with this announcement.
+// markAlive records that memberlist considers the incarnation called wire alive, at addr and with this announcement.
 // The wire name must be valid.
 func (t *table) markAlive(wire string, addr netip.AddrPort, announced announcement, now time.Time) []Event {
 	name, start, _ := parseWireName(wire)
@@ -116,7 +118,7 @@ func (t *table) markAlive(wire string, addr netip.AddrPort, announced announceme
 	for _, o := range e.incarnations {
 		switch {
 		case o == r || !o.present():
-		case o.addr == addr: // both start times come from one host's clock, so the later run has replaced the earlier
+		case o.addr == addr: // on one host the start times are comparable, and the later start wins
 			o.superseded = o.start <= r.start && o.wire != t.self
 			r.superseded = !o.superseded
 		default:
@@ -126,7 +128,7 @@ func (t *table) markAlive(wire string, addr netip.AddrPort, announced announceme
 	return t.reconcile(name, e, now)
 }
 
-// pushed records an announcement that the run with this wire name has sent directly, not by gossip.
+// pushed records an announcement that the incarnation called wire has sent directly, not by gossip.
 func (t *table) pushed(wire string, announced announcement, now time.Time) []Event {
 	r := t.incarnations[wire]
 	if r == nil {
@@ -143,7 +145,7 @@ func (t *table) pushed(wire string, announced announcement, now time.Time) []Eve
 	return t.reconcile(name, t.entries[name], now)
 }
 
-// gone records that memberlist considers the run with this wire name dead.
+// gone records that memberlist considers the incarnation called wire dead.
 func (t *table) gone(wire string, now time.Time) []Event {
 	r := t.incarnations[wire]
 	if r == nil {
@@ -155,14 +157,15 @@ func (t *table) gone(wire string, now time.Time) []Event {
 	e := t.entries[name]
 	for _, o := range e.incarnations {
 		if o.addr == r.addr {
-			// If that host's clock was set back, markAlive has marked the newer run as superseded. Undo that.
+			// If the host's clock was set back before a restart, markAlive took the new incarnation for the older one
+			// and marked it as superseded. Undo that.
 			o.superseded = false
 		}
 	}
 	return t.reconcile(name, e, now)
 }
 
-// suspect records whether the run with this wire name has missed this node's last probe. It causes no event.
+// suspect records whether the incarnation called wire has missed this node's last probe. It causes no event.
 func (t *table) suspect(wire string, suspect bool, now time.Time) {
 	r := t.incarnations[wire]
 	if r == nil || r.suspect == suspect || wire == t.self {
@@ -173,8 +176,8 @@ func (t *table) suspect(wire string, suspect bool, now time.Time) {
 	t.reconcile(name, t.entries[name], now)
 }
 
-// markUnreachable records whether Verify considers the run with this wire name dead. A run stays unreachable if another
-// run has replaced it at its address, because the sign of life then came from that other run.
+// markUnreachable records whether Verify considers the incarnation called wire dead. If the member has restarted at the
+// same address, the old incarnation stays unreachable, because any answer came from the new one.
 func (t *table) markUnreachable(wire string, unreachable bool, now time.Time) []Event {
 	r := t.incarnations[wire]
 	if r == nil {
@@ -186,7 +189,8 @@ func (t *table) markUnreachable(wire string, unreachable bool, now time.Time) []
 	return t.reconcile(name, e, now)
 }
 
-// reconcile chooses the run that represents the member, updates e.shown, and returns the event for that change, if any.
+// reconcile chooses the incarnation that represents the member, updates e.shown, and returns the event for that change,
+// if any.
 func (t *table) reconcile(name string, e *entry, now time.Time) []Event {
 	e.current = t.choose(e)
 	e.incarnations = slices.DeleteFunc(e.incarnations, func(r *incarnation) bool {
@@ -222,8 +226,9 @@ func addrOrMetaDiffers(a, b Member) bool {
 	return a.Addr != b.Addr || a.Port != b.Port || !a.Meta.Equal(b.Meta)
 }
 
-// choose returns the run that represents the member. In order of preference that is: this node's own run; the current
-// run, as long as it is present; the present run that started last; the current run, although it is absent.
+// choose returns the incarnation that represents the member. This node's own incarnation always wins. Otherwise
+// e.current is kept while it is live, and then replaced by the live incarnation that started last. If none is live,
+// e.current is kept.
 func (t *table) choose(e *entry) *incarnation {
 	if e.current != nil && (e.current.wire == t.self || e.current.present()) {
 		return e.current
@@ -261,8 +266,8 @@ func (t *table) show(name string, r *incarnation) Member {
 	return m
 }
 
-// duplicates returns the names that have more than one present run, each with those runs. The runs of a name differ in
-// their address. For all other names it clears the reported conflict.
+// duplicates returns each member name that has several live incarnations, with those incarnations. They are at
+// different addresses. As a side effect, it clears entry.conflict for all other names.
 func (t *table) duplicates() map[string][]incarnation {
 	found := map[string][]incarnation{}
 	for name, e := range t.entries {
@@ -281,9 +286,9 @@ func (t *table) duplicates() map[string][]incarnation {
 	return found
 }
 
-// duplicated takes the results of probing the runs of name; answered is keyed by wire name. If the current run was
-// silent and another run has answered, that other run becomes current. If both are alive, that is a conflict, which is
-// reported once.
+// duplicated applies the results of probing the incarnations that share name. answered says, by wire name, which of
+// them have answered. If only an incarnation other than e.current has answered, it replaces e.current. If both have
+// answered, that is a conflict, which is reported once.
 func (t *table) duplicated(name string, answered map[string]bool, now time.Time) []Event {
 	e := t.entries[name]
 	if e == nil {
@@ -323,15 +328,15 @@ func (t *table) members() []Member {
 	return all
 }
 
-// expire drops members that have been absent for too long. If more than maxAbsent remain, it drops those that would
-// expire first. So members that keep joining and leaving do not displace a failed member, which the rejoin loop still
-// tries to reach.
+// expire drops members that failed or left too long ago. If more than maxAbsent such members remain, it drops those
+// that would expire first. So members that keep joining and leaving do not displace a failed member, which the rejoin
+// loop still tries to reach.
 func (t *table) expire(now time.Time) {
 	var absent []string
 	for name, e := range t.entries {
 		switch {
 		case e.shown.State.Present():
-		case e.current.awaitsGossip(): // memberlist still lists this run, and would not report it again if it were dropped
+		case e.current.awaitsGossip(): // keep it: memberlist still lists it, so would not report it again
 		case now.After(e.keptUntil()):
 			t.forget(name)
 		default:
@@ -349,7 +354,7 @@ func (t *table) expire(now time.Time) {
 	}
 }
 
-// keptUntil returns when an absent member is forgotten.
+// keptUntil returns when a member that has failed or left is forgotten.
 func (e *entry) keptUntil() time.Time {
 	if e.shown.State == StateLeft {
 		return e.shown.Since.Add(keepLeft)
@@ -371,16 +376,17 @@ func (t *table) drop(r *incarnation) {
 	}
 }
 
-// The runs of a name that has several present runs are probed again after firstConflictCheck. The pause then doubles
-// each time, up to lastConflictCheck.
+// While several live incarnations share a member name, they are probed repeatedly. The first pause is
+// firstConflictCheck. The pause then doubles each time, up to lastConflictCheck.
 const (
 	firstConflictCheck = time.Second
 	lastConflictCheck  = 30 * time.Second
-	maxConflicts       = 8 // names whose runs are probed in one round
+	maxConflicts       = 8 // the most member names that one round probes
 )
 
-// resolveConflicts finds out which runs are alive when two runs use one name at different addresses. If only one is
-// alive, the member was restarted elsewhere, and that run is shown at once. If both are alive, it is a conflict.
+// resolveConflicts probes incarnations that use the same member name at different addresses, until ctx ends. If only
+// one answers, the member was restarted elsewhere, and that incarnation represents it from then on. If both answer, it
+// is a conflict.
 func (c *Cluster) resolveConflicts(ctx context.Context) {
 	retry := backoff.Backoff{Min: firstConflictCheck, Max: lastConflictCheck}
 	for ctx.Err() == nil {
@@ -403,7 +409,7 @@ func (c *Cluster) resolveConflicts(ctx context.Context) {
 	}
 }
 
-// conflictRound probes the runs of names that have several present runs, and returns how many such names there are.
+// conflictRound probes the live incarnations that share a member name, and returns how many names are shared.
 func (c *Cluster) conflictRound(ctx context.Context) int {
 	c.mu.Lock()
 	found := c.table.duplicates()

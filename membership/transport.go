@@ -23,8 +23,9 @@ import (
 
 // Bounds of TCP connections to other members.
 const (
-	// connectTimeout allows one lost SYN to be repeated (after 1 s). memberlist would wait for streamTimeout, but
-	// a fresh attempt finds a host that comes back sooner than the old attempt's next SYN does.
+	// connectTimeout is long enough for one retransmission of the SYN, which comes after 1 s. memberlist would wait for
+	// streamTimeout. But if the host comes back meanwhile, a new attempt reaches it sooner than the next retransmission
+	// would.
 	connectTimeout = 1500 * time.Millisecond
 	streamTimeout  = 3 * time.Second // the deadline for all reads and writes on one stream
 )
@@ -193,8 +194,9 @@ func (l *mlLog) Write(p []byte) (int, error) {
 			l.suspected(wire)
 		}
 	}
-	// Two lines need no warning. A restarted member is still probed under its old wire name for a second or two. And
-	// 'tandem doctor' connects without a label, to see whether this port has a listener.
+	// Two of memberlist's warnings are harmless. A restarted member is still probed under its old wire name for a
+	// second or two. And 'tandem doctor' connects without memberlist's cluster label, to see whether this port has a
+	// listener.
 	if strings.HasPrefix(text, "Got ping for unexpected node") || strings.HasPrefix(text, `discarding stream with unacceptable label ""`) {
 		level = slog.LevelDebug
 	}
@@ -251,13 +253,13 @@ func parseLine(line string) (slog.Level, string) {
 	return level, strings.TrimPrefix(line, "memberlist: ")
 }
 
-// Limits for admitting new runs. A host with the gossip key can invent members. Invented members do not affect known
-// members, and these limits bound what they cost.
+// Limits for admitting new or restarted members. A host with the gossip key can invent members. Invented members do not
+// affect known members, and these limits bound what they cost.
 const (
 	newAtOnce       = 2048 // the burst: more members than ever join a real cluster at once
 	newPerSecond    = 200  // the sustained rate, once the burst is used up
-	maxPerAddr      = 256  // live runs at one address; maxAbsent limits the runs that have ended
-	balancerReserve = 32   // extra tokens for balancers, so that a member that joins after a flood of agents still finds them
+	maxPerAddr      = 256  // the most live members at one IP address; maxAbsent limits those that failed or left
+	balancerReserve = 32   // extra burst for balancers only, so that a flood of agents cannot keep them out
 )
 
 // Errors of admission.
@@ -267,19 +269,19 @@ var (
 	errTooManyNew          = errors.New("too many new members at once")
 )
 
-// admission decides which unknown runs are accepted now. It is a token bucket of size newAtOnce, refilled at
-// newPerSecond, and it allows at most maxPerAddr runs at one address. Refusing a real member only delays it, since
-// gossip reports it again within seconds. Cluster.mu protects the admission.
+// admission decides which new or restarted members are accepted now. It is a token bucket of size newAtOnce, refilled
+// at newPerSecond, and it allows at most maxPerAddr live members at one IP address. Refusing a real member only delays
+// it, since gossip reports it again within seconds. Cluster.mu protects the admission.
 type admission struct {
 	left   float64            // tokens in the bucket; negative while balancers use balancerReserve
 	at     time.Time          // when the bucket was last refilled
-	byAddr map[netip.Addr]int // by address, the number of runs that memberlist considers alive
+	byAddr map[netip.Addr]int // by address, the number of incarnations that memberlist considers alive
 }
 
 func newAdmission() *admission { return &admission{left: newAtOnce, byAddr: map[netip.Addr]int{}} }
 
-// admit takes a token for a new run at addr, or returns why the run is refused for now. known is the number of runs in
-// the table.
+// admit takes a token for a new member at addr, or returns why the member is refused for now. known is the number of
+// incarnations in the table.
 func (a *admission) admit(addr netip.Addr, role Role, known int, now time.Time) error {
 	switch {
 	case known >= maxIncarnations:
@@ -298,8 +300,8 @@ func (a *admission) admit(addr netip.Addr, role Role, known int, now time.Time) 
 	return nil
 }
 
-// moved records that a run has moved from one address to another. from is the zero Addr for a run that has appeared,
-// and to is the zero Addr for a run that has ended.
+// moved updates byAddr when a member's address changes. The argument from is the zero Addr for a member that has
+// appeared, and to is the zero Addr for one that has failed or left.
 func (a *admission) moved(from, to netip.Addr) {
 	if from == to {
 		return
@@ -327,8 +329,8 @@ var (
 // NodeMeta returns this node's Meta. Open and SetMeta have checked its size.
 func (d delegate) NodeMeta(int) []byte { return *d.c.metaBytes.Load() }
 
-// NotifyAlive refuses invalid messages about members. After an error memberlist ignores the message: a member with an
-// invalid Meta does not exist, or stays as it was.
+// NotifyAlive refuses invalid messages about members. If it returns an error, memberlist ignores the message: a new
+// member is not added, and a known member keeps its previous Meta.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	d.c.mu.Lock()
 	defer d.c.mu.Unlock()
@@ -372,8 +374,8 @@ func (d delegate) handleAlive(n *memberlist.Node) {
 	})
 }
 
-// NotifyLeave is called for members that left and for members that failed. The table knows which from their last
-// announcement.
+// NotifyLeave is called for members that left and for members that failed. The table tells the two apart by the leaving
+// flag of the member's last announcement.
 func (d delegate) NotifyLeave(n *memberlist.Node) {
 	d.c.updateTable(func(now time.Time) []Event { return d.c.table.gone(n.Name, now) })
 }

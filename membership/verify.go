@@ -13,23 +13,23 @@ import (
 
 // Constants of a verification. A witness is another member that this node asks to probe the agent in doubt.
 const (
-	verifyAbove  = 8                      // Verify acts only above this many members; in a smaller cluster gossip is fast enough
+	verifyAbove  = 8                      // up to this cluster size Verify does nothing, as gossip is fast enough
 	verifyRound  = 100 * time.Millisecond // the time between two probes
-	verifyRounds = 6                      // rounds with witnesses, after a first probe by this node alone
-	minSilences  = 2                      // probes by witnesses that must have failed before the agent counts as dead
+	verifyRounds = 6                      // rounds of probes with witnesses, after a first probe without them
+	minSilences  = 2                      // how many probes by witnesses must fail before the agent counts as dead
 	knockEvery   = 10                     // rounds between two attempts to connect to the agent by TCP
-	maxVerifying = 512                    // agents being verified at once; further ones are left to gossip
+	maxVerifying = 512                    // the most agents verified concurrently; others are left to gossip
 )
 
-// A verification collects what this node has heard about one run of an agent since Verify was called.
+// A verification collects what this node has heard about one agent since Verify was called.
 type verification struct {
 	alive    chan struct{} // signalled when the agent has answered this node or a witness; capacity 1
 	silences atomic.Int32  // probes by witnesses that the agent has not answered
 	inTouch  atomic.Bool   // another agent has answered this node, so this node is not cut off itself
 }
 
-// Verify finds out at once whether the agent called name still lives. It is for a balancer whose health check of that
-// agent's app has failed: in a large cluster gossip needs many seconds to come to each member. Verify does not block,
+// Verify quickly finds out whether the agent called name is still alive. It is for a balancer whose health check of
+// that agent's app has failed: in a large cluster gossip needs many seconds to detect a failure. Verify does not block,
 // and costs one datagram and its answer if the agent lives.
 //
 // The agent counts as failed after 0.7 s, if all of this is true:
@@ -38,7 +38,7 @@ type verification struct {
 //   - This node is not at fault itself: another agent has answered it, and its process has not stalled meanwhile.
 //
 // Only this node draws that conclusion. It goes on probing until gossip agrees, and the first answer brings the agent
-// back. In all other cases, and among up to eight members, gossip alone decides.
+// back. If one of the conditions is not met, or if the cluster has at most eight members, gossip alone decides.
 func (c *Cluster) Verify(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -96,7 +96,8 @@ func (c *Cluster) verify(node *memberlist.Node, v *verification) {
 	}
 }
 
-// staysSilent waits for d, and reports whether no sign of life has come. It is false after Close.
+// staysSilent waits for d, and reports whether the agent has answered neither this node nor a witness in that time. It
+// returns false early if the agent answers or the Cluster is closed.
 func (c *Cluster) staysSilent(v *verification, d time.Duration) bool {
 	select {
 	case <-v.alive:
@@ -141,8 +142,8 @@ func (c *Cluster) ping(node *memberlist.Node, answered func()) {
 	}()
 }
 
-// witnesses returns the other present members that are neither suspect nor being verified. The agents are in random
-// order.
+// witnesses returns the members that can be asked to probe an agent: all other live members, except those that are
+// suspect or being verified themselves. The agents are in random order.
 func (c *Cluster) witnesses() (balancers, agents []*memberlist.Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -160,7 +161,7 @@ func (c *Cluster) witnesses() (balancers, agents []*memberlist.Node) {
 	return balancers, agents
 }
 
-// awaitsGossip reports whether this node has found the run called wire dead, and gossip has not yet.
+// awaitsGossip reports whether Verify has found the member called wire dead while memberlist still considers it alive.
 func (c *Cluster) awaitsGossip(wire string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -168,8 +169,9 @@ func (c *Cluster) awaitsGossip(wire string) bool {
 	return r != nil && r.awaitsGossip()
 }
 
-// handleProbe makes this node a witness: it probes the run called target for the balancer called wire, and sends that
-// balancer the result. It reports no silence if this process was stalled during the probe. It does not block.
+// handleProbe serves a balancer's request to probe another member, and sends the result back. wire and target are the
+// wire names of the balancer and of that member. If this process was stalled during the probe, a missing answer proves
+// nothing and is not reported. It does not block.
 func (c *Cluster) handleProbe(wire, target string) {
 	back, role := c.commandSender(wire)
 	node := c.nodeByWire(target)
@@ -190,7 +192,8 @@ func (c *Cluster) handleProbe(wire, target string) {
 	})
 }
 
-// nodeByWire returns the run called wire, also one that was found dead; nil if it is unknown.
+// nodeByWire returns the memberlist node of the member called wire, even if that member was found dead. It returns nil
+// if the member is unknown.
 func (c *Cluster) nodeByWire(wire string) *memberlist.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -200,7 +203,8 @@ func (c *Cluster) nodeByWire(wire string) *memberlist.Node {
 	return nil
 }
 
-// handleWitness notes whether the run called target has answered a witness.
+// handleWitness records the result of a probe that another member has made for Verify. target is the wire name of the
+// probed agent.
 func (c *Cluster) handleWitness(target string, answered bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 // while a VIP is being changed.
 const maxLearned = 2 * MaxVIPs
 
-// learnVIPs makes an agent remember the VIPs of the present balancers, if one of the events is about a balancer. When
-// all balancers are gone, the agent keeps the last VIPs, since new balancers will be reachable at them. The caller must
+// learnVIPs makes an agent remember the VIPs of the live balancers, if one of the events is about a balancer. When all
+// balancers are gone, the agent keeps the last VIPs, since new balancers will be reachable at them. The caller must
 // hold c.mu.
 func (c *Cluster) learnVIPs(events []Event) {
 	if c.cfg.Meta.Role != RoleAgent || !slices.ContainsFunc(events, func(ev Event) bool { return ev.Member.Meta.Role == RoleBalancer }) {

@@ -13,14 +13,14 @@ import (
 // sends more than 15 ARP frames in a second, and the kernel's own frames count towards those 15.
 //
 // In any second a Budget allows ten frames, or three for each VIP if that is more. One frame for each VIP is reserved
-// for that VIP's announcement. The remaining frames are shared according to [Urgency]. Answers do not count, and the
-// announcement of a claim is never held back.
+// for that VIP's announcement. The remaining frames are shared according to [Urgency]. Answers to other hosts' requests
+// are not counted. The first announcement after a claim is always allowed.
 //
 // Its zero value is ready, and a nil Budget allows everything. Its methods may be called from any goroutine.
 type Budget struct {
 	mu        sync.Mutex
 	began     time.Time   // when the first VIPs were added
-	shared    []time.Time // when the frames of the last second were sent, except those that used a reserved slot
+	shared    []time.Time // send times of the last second's frames, except those sent in a VIP's reserved slot
 	vips      map[netip.Addr]announcements
 	requested map[netip.Addr]time.Time // when each host was asked; entries expire after repeatWithin
 }
@@ -34,7 +34,7 @@ type Urgency int
 
 // The urgencies.
 const (
-	Urgent  Urgency = 0 // a decision waits for the answer
+	Urgent  Urgency = 0 // the caller cannot decide something until the frame is answered
 	Prompt  Urgency = 2 // the frame may help clients to reach a VIP sooner
 	Routine Urgency = 4
 )
@@ -102,10 +102,11 @@ type occasion uint8
 const (
 	claimed   occasion = iota
 	corrected          // the neighbours may have cached another MAC address for the VIP
-	repeated           // in case a frame was lost
+	repeated           // an earlier announcement may have been lost
 )
 
-// takeAnnouncement is Take for the announcement of a VIP.
+// takeAnnouncement reports whether an announcement of vip may be sent now, and if so counts it as sent. It uses the
+// frame that is reserved for vip in each second before it uses a shared one.
 func (b *Budget) takeAnnouncement(vip netip.Addr, why occasion) bool {
 	if b == nil {
 		return true
@@ -131,9 +132,9 @@ func (b *Budget) takeAnnouncement(vip netip.Addr, why occasion) bool {
 	return true
 }
 
-// awaitRequest waits until the budget allows an ARP or NDP request to the host. All groups of the interface hear the
-// answer, so they share requests: send is false if another caller has just asked the same host. at is the time of the
-// request, whichever caller sends it.
+// awaitRequest waits until the budget allows an ARP or NDP request to the host. All Claimers on the interface receive
+// the answer, so one request serves them all: send is false if another caller has just asked the same host. at is the
+// time of the request, whichever caller sends it.
 func (b *Budget) awaitRequest(ctx context.Context, host netip.Addr, u Urgency) (at time.Time, send bool, err error) {
 	if b == nil {
 		return time.Now(), true, nil

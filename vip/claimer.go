@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// Claimer holds a group of addresses, or does not.
+// Claimer adds a group of VIPs to an interface, keeps them there, and removes them again. It has two states:
 //
 //	         Claim, or Run with Adopt
 //	idle ─────────────────────────────► held
@@ -29,7 +29,7 @@ type Claimer struct {
 	wire Wire
 	log  *slog.Logger
 
-	op           chan struct{} // lock of the one operation that may use link and wire; see begin
+	op           chan struct{} // a lock that lets one operation at a time use link and wire; see begin
 	wake         chan struct{} // tells Run that its timers have changed
 	strangerSeen chan struct{} // wakes watchTaken
 	ping         chan struct{} // asks the listener whether it is alive
@@ -49,7 +49,8 @@ type Claimer struct {
 	st Status
 	// schedule times the announcements. It is stopped unless the group is held.
 	schedule schedule
-	// mustIntroduce asks Run to introduce the addresses to the stations that are known.
+	// mustIntroduce asks Run to send each known host a request with the VIPs as the sender, which updates that host's
+	// neighbour cache; see introduce.go.
 	mustIntroduce bool
 	peers         []net.HardwareAddr
 	gateways      []netip.Addr
@@ -59,7 +60,8 @@ type Claimer struct {
 	lastPong      time.Time                       // when the listener was last alive
 	// drainUntil is when the kernel removes the addresses of a draining node. It is zero unless this node drains.
 	drainUntil time.Time
-	// restoreBy is when the lease would end without Config.LeaseLimit.
+	// restoreBy is when the lease would end without Config.LeaseLimit. Until then, restore may put expired addresses
+	// back.
 	restoreBy time.Time
 }
 
@@ -96,8 +98,8 @@ func NewClaimer(cfg Config, link Link, wire Wire, log *slog.Logger) (*Claimer, e
 	}, nil
 }
 
-// Events returns what happens while Run runs, in order. Then the channel is closed, and events that
-// were not read are lost. Until then a slow reader loses nothing: see Event.Count.
+// Events returns the channel on which Run reports events, in order. If the reader is slow, similar events are merged;
+// see Event.Count. When Run returns, it closes the channel, and unread events are lost.
 func (c *Claimer) Events() <-chan Event { return c.events }
 
 // SetPeers sets the hardware addresses of all other balancers. If one of them claims an address,
@@ -192,10 +194,10 @@ func (c *Claimer) withdraw(ctx context.Context) error {
 	return c.delAll(ctx)
 }
 
-// Release removes every address from the interface and stops the announcements, whatever the state.
-// It also works when ctx is cancelled, since a process often calls it as its last action. The
-// kernel needs at most about a second for each address; a Mover has its own time limit. If nothing
-// is held, Release removes what an earlier run left, and returns no error.
+// Release removes every address from the interface and stops the announcements, whatever the state. It also works when
+// ctx is cancelled, since a process often calls it as its last action. The kernel needs at most about a second for each
+// address; a Mover has its own time limit. If nothing is held, Release removes the addresses that an earlier process
+// left behind, and returns no error.
 func (c *Claimer) Release(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
 	if err := c.begin(ctx); err != nil {
@@ -230,10 +232,10 @@ func (c *Claimer) Announce(ctx context.Context) error {
 	return nil
 }
 
-// Probe asks the segment whether another host has an address of the group, for all addresses at the
-// same time. It returns the hardware address of one owner, or nil if no host answers within
-// [ProbeTime]. It waits until Run runs. With a Mover it sends nothing. With Config.SkipTaken
-// it returns an owner only if that is a peer, or if no address is free.
+// Probe asks the segment whether another host has an address of the group, for all addresses at the same time. It
+// returns the hardware address of one owner, or nil if no host answers within [ProbeTime]. It blocks until Run has
+// started. With a Mover it sends nothing. With Config.SkipTaken it returns an owner only if that is a peer, or if no
+// address is free.
 func (c *Claimer) Probe(ctx context.Context) (owner net.HardwareAddr, err error) {
 	if c.cfg.Mover != nil {
 		return nil, nil
@@ -275,8 +277,8 @@ func (c *Claimer) Probe(ctx context.Context) (owner net.HardwareAddr, err error)
 	return nil, nil
 }
 
-// begin waits until no other operation uses link and wire. If none does, it succeeds even when ctx
-// has ended.
+// begin takes the lock that lets one operation at a time use link and wire; end releases it. If the lock is free, begin
+// succeeds even when ctx has ended.
 func (c *Claimer) begin(ctx context.Context) error {
 	select {
 	case c.op <- struct{}{}:
@@ -293,7 +295,7 @@ func (c *Claimer) begin(ctx context.Context) error {
 
 func (c *Claimer) end() { <-c.op }
 
-// The following methods may be called only after begin.
+// The callers of the following methods must hold the lock that begin takes.
 
 func (c *Claimer) addAll(ctx context.Context) error {
 	lease := c.lease()
@@ -361,8 +363,8 @@ func (c *Claimer) announce(ctx context.Context, addr netip.Addr, why occasion, t
 	return err
 }
 
-// checkGate asks the gate, and counts refusals. Write the frame immediately afterwards: if the process
-// is paused in between, it still sends that frame when it wakes up.
+// checkGate reports whether Config.Gate allows a frame to be sent now, and counts refusals. The caller must write the
+// frame immediately afterwards: if the process is paused in between, it still sends that frame when it wakes up.
 func (c *Claimer) checkGate(triggered time.Time) bool {
 	if c.cfg.Gate(triggered) {
 		return true
@@ -382,8 +384,8 @@ func (c *Claimer) form(a netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(a, a.BitLen())
 }
 
-// muteKernel activates Config.Muter, once, and notes the mode of each address family. Call it only
-// after begin.
+// muteKernel activates Config.Muter, once, and notes the mode of each address family. The caller must hold the lock
+// that begin takes.
 func (c *Claimer) muteKernel(ctx context.Context) error {
 	c.mu.Lock()
 	muted := c.muted
@@ -442,11 +444,11 @@ func (c *Claimer) muting() MuteState {
 	return c.cfg.Muter.State()
 }
 
-// Mute stops announcing the addresses and answering for them. They stay on the interface, their
-// lease is renewed, and connections to them continue. Another host that claims them causes no
-// Conflict. Use it for a node that drains, or is cut off. It returns [ErrNotClaimed] unless the
-// group is held. It returns [ErrLeaseOnly] if the kernel answers, and [ErrMover] with a Mover: then
-// only Release makes this node silent. Calling it twice is no error.
+// Mute stops announcing the addresses and answering for them. They stay on the interface, their lease is renewed, and
+// connections to them continue. Another host that claims them causes no Conflict. Use it for a node that drains, or is
+// cut off. It returns [ErrNotClaimed] unless the group is held. It returns [ErrLeaseOnly] if the kernel itself answers
+// ARP or NDP for the addresses, and [ErrMover] if Config.Mover is set. In these two cases only Release makes this node
+// silent. Calling it twice is no error.
 func (c *Claimer) Mute(ctx context.Context) error {
 	if err := c.begin(ctx); err != nil {
 		return fmt.Errorf("vip: mute: %w", err)
@@ -473,9 +475,9 @@ func (c *Claimer) Mute(ctx context.Context) error {
 	return nil
 }
 
-// Resume undoes Mute, and the silence after an adoption: it announces each address and starts to
-// answer. After an error the group stays held and muted. It returns [ErrNotClaimed] unless the
-// group is held.
+// Resume undoes Mute: it announces each address and starts to answer for it. It does the same for addresses that Run
+// has taken over with Config.Adopt. After an error the group stays held and muted. It returns [ErrNotClaimed] unless
+// the group is held.
 func (c *Claimer) Resume(ctx context.Context) error {
 	if err := c.begin(ctx); err != nil {
 		return fmt.Errorf("vip: resume: %w", err)
@@ -523,10 +525,10 @@ func (c *Claimer) Unmute(ctx context.Context) error {
 	return nil
 }
 
-// Drain is Mute for a node that finishes its connections while another node holds the addresses. If this process dies,
-// the kernel keeps the addresses until lasts has passed (unless Config.LeaseLimit is shorter), so that the connections
-// continue. lasts is cut to whole seconds, from MinLease to MaxDrain. Claim and Release end the drain. The errors are
-// those of Mute.
+// Drain is like Mute, for a node that finishes its connections while another node holds the addresses. It also extends
+// the lease to the duration lasts, so that the connections continue even if this process dies. lasts is rounded down to
+// whole seconds, and kept between MinLease and MaxDrain. Config.LeaseLimit can shorten the lease further. Claim and
+// Release end the drain. The errors are those of Mute.
 func (c *Claimer) Drain(ctx context.Context, lasts time.Duration) error {
 	if err := c.Mute(ctx); err != nil {
 		return err
@@ -550,7 +552,7 @@ func (c *Claimer) Drain(ctx context.Context, lasts time.Duration) error {
 	return nil
 }
 
-// drainLease is how long a drain still lasts at now: whole seconds, at least one.
+// drainLease returns the time from now to the end of the drain, rounded down to whole seconds, but at least one second.
 func (c *Claimer) drainLease(now time.Time) time.Duration {
 	return max(MinLease, c.drainUntil.Sub(now).Truncate(time.Second))
 }

@@ -15,7 +15,7 @@ const MaxAddrs = 16
 // Bounds and default of Config.Lease.
 const (
 	DefaultLease = 2 * time.Second
-	MutedLease   = 60 * time.Second // default if the kernel is mute
+	MutedLease   = 60 * time.Second // the default if a Muter keeps the kernel from answering
 	MinLease     = 1 * time.Second
 	MaxLease     = 1 * time.Hour
 	MaxDrain     = 25 * time.Hour // the longest time that Claimer.Drain accepts
@@ -46,10 +46,11 @@ type Config struct {
 	// is always open. Gate must not block, nor call the Claimer. [Gate] provides one.
 	Gate func(triggered time.Time) bool
 
-	// Lease is how long the kernel keeps an address that is not renewed: whole seconds, MinLease to MaxLease.
-	// Zero means DefaultLease, which is renewed at least four times within its length and every 500 ms. If
-	// the kernel is mute, zero means MutedLease, renewed six times within its length: there the lease only
-	// cleans up after a crash. Linux removes an address up to 0.3 s after its lease has ended.
+	// Lease is how long the kernel keeps an address that is not renewed, in whole seconds from MinLease to MaxLease.
+	// Zero means DefaultLease, or MutedLease if the Muter keeps the kernel silent, since the lease then only cleans up
+	// after a crash. With a silent kernel the lease is renewed six times within its length. Otherwise it is renewed
+	// four times within its length, or every 500 ms if that is more often. Linux removes an address up to 0.3 s after
+	// its lease has ended.
 	Lease time.Duration
 
 	// LeaseLimit, unless it is zero, is an upper limit for MutedLease and for the lease of a Drain. It suits a process
@@ -58,16 +59,17 @@ type Config struct {
 	// have ended without this limit.
 	LeaseLimit time.Duration
 
-	// Adopt makes Run take over the addresses that an earlier run left on the interface, if the whole group
-	// is there. They then count as claimed, and are renewed. They are announced, and answered for if the
-	// kernel is mute, only after a Claim. Without Adopt, Run removes them.
+	// Adopt makes Run take over the addresses that an earlier process left on the interface, if the whole group is
+	// there. They then count as claimed, and are renewed. But the Claimer neither announces them nor answers for them
+	// until Claim or Resume is called. Without Adopt, Run removes them.
 	Adopt bool
 
 	// SkipTaken lets this node hold the rest of the group when another host has taken some of the addresses. Run probes
 	// all addresses once, and so does Probe. An address for which a host other than a peer answers is left to that
 	// host: it is not added, announced or answered for. Run probes such addresses again every second, and takes them
-	// when they are free. If other hosts have all addresses, nothing is skipped. Claim then probes again and fails,
-	// provided that SetPeers has named peers and none of them was seen to hold the group.
+	// when they are free. If other hosts have all addresses, none is skipped. Claim then probes again, and fails if
+	// those hosts still answer. Claim omits this check if SetPeers has named no peers, or if a peer was seen to hold
+	// the group.
 	SkipTaken bool
 
 	// Budget, if it is set, limits announcements and requests. All groups of an interface should share one Budget.
@@ -121,7 +123,7 @@ type Mover interface {
 	Release(ctx context.Context) error
 }
 
-// withDefaults returns the checked configuration, or every mistake at once.
+// withDefaults returns the checked configuration, or an error that lists every mistake.
 func (c Config) withDefaults() (Config, error) {
 	var errs []error
 	if len(c.Addrs) < 1 || len(c.Addrs) > MaxAddrs {
@@ -187,15 +189,15 @@ const (
 	// sendTimeout limits how long a frame waits for room in the socket's send buffer.
 	sendTimeout = 100 * time.Millisecond
 
-	// renewals is how often a lease is renewed within its length, at least. So three renewals may fail before
-	// the address is lost.
+	// renewals is the minimum number of renewals within the length of one lease. So three renewals may fail before the
+	// address is lost.
 	renewals = 4
 
 	// mutedRenewals is how often a lease is renewed within its length if the kernel is mute: every 10 s for MutedLease.
 	mutedRenewals = 6
 
-	// gateRetry is the pause after the gate has refused an announcement. The code that opens the gate can
-	// call Announce if that is too slow.
+	// gateRetry is how long to wait before retrying an announcement that Config.Gate has refused. To announce sooner,
+	// the code that opens the gate can call Announce.
 	gateRetry = 500 * time.Millisecond
 
 	// If the gate blocks the answer to a request, an announcement is sent in its place after reannounceDelay.

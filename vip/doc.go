@@ -63,7 +63,7 @@
 //     After Release, no address is left.
 //   - If something else deletes an address, it is restored and announced within milliseconds of
 //     the kernel's notice, and reported as [Lost].
-//   - Run first mutes the kernel. Then it removes (or adopts) what an earlier, killed run left.
+//   - Run first mutes the kernel. Then it removes (or adopts) the addresses that a killed process left behind.
 //   - If another program has put a VIP on this node, such as the network configuration or a
 //     keepalived that was killed, it does no harm: the kernel is silent about the address, and
 //     Claim takes it over. If the kernel cannot be muted, that is an error with a remedy.
@@ -90,10 +90,9 @@
 // While [Claimer.Run] runs, the Muter tries again to install an nftables table that the kernel has refused, after
 // pauses of 0.1 s to a minute. When that succeeds, the family changes from ModeLease to ModeKeeper.
 //
-// [ModeHook] must be chosen: Config.Mover lets another system, such as a cloud's API, route the
-// addresses to this node. Nothing is sent on the segment. The kernel is muted if possible, and
-// the addresses are on the interface while they are held. They stay routed to a dead owner until
-// the next one claims them.
+// [ModeHook] applies only if Config.Mover is set. The Mover lets another system, such as a cloud's API, route the
+// addresses to this node. Nothing is sent on the segment. The kernel is muted if possible, and the addresses are on the
+// interface while they are held. They stay routed to a dead owner until the next one claims them.
 //
 // # Limits
 //
@@ -104,9 +103,9 @@
 //   - After a Claim, hosts that ignore announcements are corrected by a request with the VIP as the
 //     sender. A host that neither this node nor its kernel knows gets no such request.
 //   - If a network card filters multicast, a backup does not see IPv6 requests for the VIP.
-//   - Before Linux 5.12, the Muter's nftables tables have no owner. If something removes such a table,
-//     the kernel answers for some milliseconds; Status says so. Only tables with an owner keep two
-//     processes on one node from using the same group.
+//   - Before Linux 5.12, the Muter's nftables tables have no owner. If something removes such a table, the kernel
+//     answers for some milliseconds; Status says so. Without an owner, the tables also cannot keep two processes on one
+//     node from using the same group.
 //   - Only Ethernet is supported.
 //
 // # Goroutines, locks and namespaces
@@ -127,8 +126,9 @@ package vip
 // drop the kernel's answers for a VIP. If the kernel sends a request with a VIP as the sender, the rules replace the
 // VIP by the node's own address. The tables only filter output: the kernel may learn from what it receives, which saves
 // a request before its first packet to a new client. From Linux 5.12 on the tables have an owner, so no other process
-// and no 'nft flush ruleset' can unmute, and they persist after a crash, so that the next run takes them over. On older
-// kernels they have no owner. They persist as well, and if something removes them, they are back within milliseconds.
+// and no 'nft flush ruleset' can unmute, and they persist after a crash, so that the next process takes them over. On
+// older kernels they have no owner. They persist as well, and if something removes them, they are back within
+// milliseconds.
 //
 // Frames go over packet sockets. A separate goroutine reads them and answers requests (RFC 826;
 // RFC 4861, 7.2.4), at most 5000 per second and 1000 per sender. It never waits for netlink. An

@@ -10,10 +10,9 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/hostnet"
 )
 
-// Find returns the interface for addr: it is up, is not a loopback, and has an address in addr's
-// subnet. If there are several, the one with the longest prefix wins. With a name, that interface
-// is used even if its addresses are in other subnets. The error lists the interfaces that were
-// considered, and a remedy.
+// Find returns the interface for addr: it is up, is not a loopback, and has an address in addr's subnet. If there are
+// several, the one with the longest prefix wins. If name is not empty, the interface of that name is used even if its
+// addresses are in other subnets. The error lists the interfaces that were considered, and a remedy.
 func Find(addr netip.Addr, name string) (Interface, error) {
 	all, err := interfaces()
 	if err != nil {
@@ -76,8 +75,8 @@ func choose(all []candidate, addr netip.Addr, name string) (Interface, error) {
 
 var errIsOwn = errors.New("it is this node's only address there; choose another VIP, or give the interface an address of its own")
 
-// ownAddr returns this node's address in addr's subnet. With any set, another address of the same
-// family is enough. addr itself does not count: an earlier run or another program may have added
+// ownAddr returns this node's address in addr's subnet. If there is none and the argument any is true, it returns
+// another address of the same family. addr itself does not count: an earlier process or another program may have added
 // it, which Run handles.
 func (c candidate) ownAddr(addr netip.Addr, any bool) (netip.Prefix, error) {
 	var other, itself netip.Prefix
@@ -139,11 +138,10 @@ func describeCandidates(all []candidate, addr netip.Addr, name string) string {
 	return fmt.Sprintf("looked at %s; %s", strings.Join(seen, ", "), remedy)
 }
 
-// ownFor returns the address that this node uses as the sender when it asks for addr's hardware
-// address; it is invalid if the node has none of that family. For IPv6 it is the link-local
-// address, which stays when the prefix or the privacy extensions change. For IPv4 it is one in
-// addr's subnet. An address with a full-length prefix may be another VIP, so it is only the last
-// choice (IPv4).
+// ownFor returns the address that this node uses as the sender when it asks for addr's hardware address; it is invalid
+// if the node has none of that family. For IPv6 it is the link-local address, which stays when the prefix or the
+// privacy extensions change. For IPv4 it is one in addr's subnet. A /32 address is the last choice and a /128 address
+// is not used, since either may be another VIP.
 func (i Interface) ownFor(addr netip.Addr) netip.Addr {
 	var best netip.Addr
 	rank := 0

@@ -12,10 +12,9 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/checksum"
 )
 
-// arpAnnouncement builds an ARP announcement, RFC 5227, 2.3: a broadcast request
-// whose sender and target are the address. The request form is the one that Linux
-// accepts even for an entry updated a moment ago; a gratuitous reply that is not
-// addressed to its receiver is ignored for a second (locktime).
+// arpAnnouncement builds an ARP announcement, RFC 5227, 2.3: a broadcast request whose sender and target are the
+// address. It is a request because Linux accepts that even for a cache entry that was just updated. Linux would ignore
+// a gratuitous reply for a second after such an update (the sysctl locktime).
 func arpAnnouncement(mac net.HardwareAddr, addr netip.Addr) ([]byte, error) {
 	return arpRequest(mac, addr, addr)
 }
@@ -85,13 +84,13 @@ func decodeARP(b []byte) (Frame, bool) {
 	default:
 		return Frame{}, false
 	}
-	if !p.SenderIP.IsUnspecified() { // a probe names no owner
+	if !p.SenderIP.IsUnspecified() { // the sender address of an ARP probe is 0.0.0.0
 		f.Owner = p.SenderIP
 	}
 	return f, true
 }
 
-// isStation reports whether mac can be the address of one station: neither all zeros nor a multicast or broadcast
+// isStation reports whether mac can be the address of a single host: neither all zeros nor a multicast or broadcast
 // address.
 func isStation(mac net.HardwareAddr) bool {
 	return len(mac) == 6 && mac[0]&1 == 0 && [6]byte(mac) != [6]byte{}
@@ -117,7 +116,7 @@ const (
 
 	ethLen  = 14
 	ip6Len  = 40
-	ndpLen  = 24 // ICMPv6 header, flags or reserved, target
+	ndpLen  = 24 // the ICMPv6 header (4 bytes), the flags (4) and the target address (16)
 	icmpOff = ethLen + ip6Len
 	optOff  = icmpOff + ndpLen
 )
@@ -153,7 +152,7 @@ func naBody(mac net.HardwareAddr, flags byte, addr netip.Addr, router bool) []by
 	return append(body, mac...)
 }
 
-// nsRequest builds a solicitation in a node's own name, RFC 4861, 7.2.2.
+// nsRequest builds a multicast neighbour solicitation for addr, with own as the sender (RFC 4861, 7.2.2).
 func nsRequest(mac net.HardwareAddr, own, addr netip.Addr) []byte {
 	group := solicitedNode(addr)
 	return ndpFrame(mac, multicastMAC(group), own, group, nsBody(mac, addr))
@@ -200,7 +199,7 @@ func multicastMAC(group netip.Addr) net.HardwareAddr {
 	return net.HardwareAddr{0x33, 0x33, d[12], d[13], d[14], d[15]}
 }
 
-// ndpFrame wraps an ICMPv6 body.
+// ndpFrame puts the Ethernet and IPv6 headers before an ICMPv6 body, and fills in the checksum.
 func ndpFrame(mac, to net.HardwareAddr, src, dst netip.Addr, body []byte) []byte {
 	s, d := src.As16(), dst.As16()
 	b := make([]byte, 0, icmpOff+len(body))

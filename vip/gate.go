@@ -9,8 +9,8 @@ import (
 // addresses. Use its Allow as [Config.Gate].
 //
 // It is closed until the first Stamp. Call Stamp in each round of the election's loop, after the loop has read all
-// adverts from other nodes. So after a pause of the process or the machine, this node answers and announces nothing
-// until its loop knows what happened meanwhile.
+// heartbeats (adverts) from other nodes. So after a pause of the process or the machine, this node answers and
+// announces nothing until its loop knows what happened meanwhile.
 //
 // All methods may be called from any goroutine and never block.
 type Gate struct {
@@ -23,14 +23,14 @@ type Gate struct {
 	refused [refusals]atomic.Uint64
 }
 
-// GateRefusals counts the writes a Gate refused, by reason.
+// GateRefusals counts the frames that a Gate has refused, by reason.
 type GateRefusals struct {
-	Stale uint64 // the stamp was older than the limit
+	Stale uint64 // Stamp had not been called within NewGate's limit
 	Shut  uint64 // Shut was called
 	Late  uint64 // the frame to be answered was older than maxAge
 }
 
-// refusal is why a write is refused.
+// refusal is why a frame may not be sent.
 type refusal int
 
 const (
@@ -49,17 +49,18 @@ func NewGate(limit, maxAge time.Duration) *Gate {
 	return &Gate{limit: max(limit, time.Millisecond), maxAge: max(maxAge, time.Millisecond), clock: bootClock}
 }
 
-// Stamp notes that the loop is alive and has read the other nodes' adverts.
+// Stamp notes that the election's loop is alive and has read the other nodes' heartbeats. That opens the gate for the
+// limit given to NewGate, unless Shut was called.
 func (g *Gate) Stamp() { g.stamp.Store(int64(max(1, g.clock()))) }
 
-// Shut closes the gate until Open, whatever the stamp.
+// Shut closes the gate until Open is called, even if Stamp is called meanwhile.
 func (g *Gate) Shut() { g.shut.Store(true) }
 
-// Open undoes Shut. The gate still needs a fresh stamp.
+// Open undoes Shut. Frames pass only if Stamp was also called recently.
 func (g *Gate) Open() { g.shut.Store(false) }
 
-// Allow reports whether a frame may be sent now, and counts the refusal if not. triggered is when the kernel received
-// the frame that caused the write, or zero if no received frame caused it.
+// Allow reports whether a frame may be sent now, and counts the refusal if not. If the frame is a reaction to a
+// received frame, triggered is when the kernel received that one. Otherwise it is zero.
 func (g *Gate) Allow(triggered time.Time) bool {
 	stamp := time.Duration(g.stamp.Load())
 	var age time.Duration
@@ -86,7 +87,7 @@ func checkAllowed(shut, stamped bool, stampAge, limit, frameAge, maxAge time.Dur
 	return allowed
 }
 
-// Refused returns how many writes were refused so far.
+// Refused returns how many frames Allow has refused so far.
 func (g *Gate) Refused() GateRefusals {
 	return GateRefusals{
 		Stale: g.refused[refusedStale].Load(),

@@ -69,8 +69,8 @@ func ReleaseAll(ctx context.Context, vips ...netip.Addr) (did []string, err erro
 	}
 	tables = slices.DeleteFunc(tables, func(t nft.Table) bool { return !strings.HasPrefix(t.Name, tablePrefix) })
 	running := slices.ContainsFunc(tables, func(t nft.Table) bool { return t.Owner != 0 })
-	// Stop here if a Tandem still runs. Going on would remove its tables that have no owner, and a later call looks for
-	// leftover addresses only if it finds tables.
+	// Change nothing if a Tandem still runs. Otherwise this call would remove the ownerless tables but no addresses. A
+	// later call could then miss those addresses, because it looks for leftovers only if it finds tables.
 	if running && len(vips) == 0 {
 		return nil, fmt.Errorf("vip: release: nftables: %w; stop tandem first", nft.ErrOwned)
 	}

@@ -40,7 +40,7 @@ type introRequest struct {
 	urgency Urgency
 }
 
-// introduce sends requests to the next stations, if it is time.
+// introduce sends the next batch of the requests that update the neighbours' caches after a claim, if a batch is due.
 func (k *runner) introduce(ctx context.Context) error {
 	i, now := &k.intro, time.Now()
 	if k.introductionDue() {
@@ -97,9 +97,9 @@ func (c *Claimer) introductionDue() bool {
 	return asked
 }
 
-// introRequests lists the requests of one round: first to the gateways, then to the stations that this node has heard,
-// the latest first, then to those in the kernel's neighbour table. Each of the last two sources gives at most
-// maxStations. The second round leaves out the stations that have answered since the given time.
+// introRequests lists the requests of one round: first to the gateways, then to the hosts from which this node has
+// received frames (the most recent first), then to those in the kernel's neighbour table. Each of the last two sources
+// gives at most maxStations. The second round leaves out the stations that have answered since the given time.
 func (k *runner) introRequests(ctx context.Context, since time.Time) (all []introRequest) {
 	stations := k.stations.heard(nil, time.Time{})
 	if n, ok := k.link.(neighbourhood); ok {
@@ -134,7 +134,8 @@ func (k *runner) introRequests(ctx context.Context, since time.Time) (all []intr
 	return all
 }
 
-// SetGateways names the hosts to which the addresses are introduced first, since most clients come through them.
+// SetGateways names the routers of the segment. After a claim their neighbour caches are updated first, since most
+// clients come through them.
 func (c *Claimer) SetGateways(addrs []netip.Addr) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

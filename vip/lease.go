@@ -17,7 +17,9 @@ import (
 func (c *Claimer) becomeHeld(asked time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := time.Now() // handleClaim ignores other hosts' claims from before Since, which predate our announcement
+	// Since is set to now, not to asked. handleClaim ignores other hosts' claims from before Since, so it skips those
+	// that arrived before our announcement.
+	now := time.Now()
 	if !c.st.Held {
 		c.st.Held, c.st.Since = true, now
 	}
@@ -28,8 +30,9 @@ func (c *Claimer) becomeHeld(asked time.Time) {
 	c.wakeRun()
 }
 
-// becomeAdopted notes that the addresses of an earlier run are held now. Unlike becomeHeld, it starts no announcements.
-// If the kernel is mute, the group starts muted.
+// becomeAdopted notes that this Claimer has taken over the addresses that an earlier process left behind. Unlike
+// becomeHeld, it starts no announcements. If the Muter keeps the kernel silent, the Claimer does not answer for the
+// addresses either, until Claim or Resume.
 func (c *Claimer) becomeAdopted(asked time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -60,7 +63,7 @@ func (c *Claimer) becomeQuiet() {
 	c.schedule = schedule{}
 }
 
-// becomeAnnouncing undoes becomeQuiet, each address having been announced once.
+// becomeAnnouncing undoes becomeQuiet. The caller has already announced each address once.
 func (c *Claimer) becomeAnnouncing() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -109,7 +112,7 @@ func (c *Claimer) announcesLocked(now time.Time) bool {
 	return c.st.Held && !c.st.Quiet && now.Before(c.st.LeaseUntil)
 }
 
-// muteLocked reports whether the kernel is mute about the whole group.
+// muteLocked reports whether the kernel is kept from answering ARP and NDP for all addresses of the group.
 func (c *Claimer) muteLocked() bool {
 	c.followMuter()
 	return c.muted && c.st.IPv4.Mode != ModeLease && c.st.IPv6.Mode != ModeLease
@@ -163,7 +166,7 @@ func (c *Claimer) renewalDue(then time.Time) bool {
 	return then.After(c.st.Renewed.Add(c.renewalLocked()))
 }
 
-// announcesSince returns since when the group is held, and whether it is held and not muted.
+// announcesSince returns when the group was claimed, and whether it is still held and not muted.
 func (c *Claimer) announcesSince() (time.Time, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -184,9 +187,9 @@ func (c *Claimer) expired(now time.Time) bool {
 	return c.st.Held && !now.Before(c.st.LeaseUntil)
 }
 
-// restore puts back addresses whose lease has ended only because of Config.LeaseLimit. That limit is for a process that
-// has died, and this one was only paused, so its connections still need them. The kernel stays silent about them, and
-// nothing is announced. Call it only after begin.
+// restore puts back addresses that have expired only because Config.LeaseLimit shortened their lease. That limit is
+// meant for a process that has died. This process was only paused, so its connections still need the addresses. The
+// kernel stays silent about them, and nothing is announced. The caller must hold the lock that begin takes.
 func (c *Claimer) restore(ctx context.Context, now time.Time) {
 	c.mu.Lock()
 	inTime := now.Before(c.restoreBy)

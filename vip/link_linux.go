@@ -22,7 +22,7 @@ import (
 // kernelLink is the interface as netlink shows it.
 type kernelLink struct {
 	ifi     Interface
-	index   atomic.Int64 // the interface's present index; it changes when the interface is created again
+	index   atomic.Int64 // the interface's current index; it changes when the interface is created again
 	forms   atomic.Pointer[map[netip.Addr]Form]
 	handle  *netlink.Handle   // for requests
 	changes *nl.NetlinkSocket // for notifications; open from the start so that none is missed
@@ -85,7 +85,7 @@ type stateCache struct {
 
 	mu    sync.Mutex // protects what follows
 	state LinkState
-	until time.Time // after this time the interface is read again, even without a change; zero: nothing is known
+	until time.Time // when the cached state expires, even without a change; zero if nothing is cached
 }
 
 // readInterval is the longest time for which stateCache reuses a state.
@@ -187,10 +187,9 @@ func isGone(err error) bool {
 	return errors.As(err, &gone) || errors.Is(err, unix.ENODEV)
 }
 
-// list reads the addresses of all interfaces; the kernel offers no smaller selection. If an address
-// changes meanwhile, the kernel interrupts the dump, and it is repeated. On a host where addresses
-// change all the time, the last dump is used: an address may be missing in it, but the lease cannot
-// wait.
+// list reads the addresses of all interfaces; the kernel offers no smaller selection. If an address changes meanwhile,
+// the kernel interrupts the dump, and it is repeated. If three dumps in a row are interrupted, the last one is used. An
+// address may be missing from it, but the renewal of the lease cannot wait.
 func (l *kernelLink) list() (addrs []netlink.Addr, err error) {
 	for range 3 {
 		addrs, err = l.handle.AddrList(nil, netlink.FAMILY_ALL)
@@ -201,8 +200,8 @@ func (l *kernelLink) list() (addrs []netlink.Addr, err error) {
 	return addrs, nil
 }
 
-// leaseOf reads valid_lft: INFINITY_LIFE_TIME arrives as -1 or as 2^32 - 1,
-// according to the size of int.
+// leaseOf converts an address's valid_lft to a duration, which is zero for a permanent address. INFINITY_LIFE_TIME
+// arrives as -1 or as 2^32 - 1, depending on the size of int.
 func leaseOf(validLft int) time.Duration {
 	if uint32(validLft) == infinityLifeTime {
 		return 0
@@ -228,7 +227,7 @@ func (l *kernelLink) Add(ctx context.Context, addr netip.Prefix, lease time.Dura
 	defer l.mu.RUnlock()
 	a := kernelAddr(addr)
 	a.ValidLft = int(lease / time.Second)
-	a.PreferedLft = 0 // deprecated from the start: no source address for the node's own connections
+	a.PreferedLft = 0 // a deprecated address is not chosen as the source of the node's own connections
 	if forms := l.forms.Load(); forms != nil {
 		a.Label = (*forms)[addr.Addr()].Label
 	}
@@ -244,7 +243,7 @@ func (l *kernelLink) Add(ctx context.Context, addr netip.Prefix, lease time.Dura
 	return l.wrap("adding "+addr.String(), l.handle.AddrReplace(l.device(), a))
 }
 
-// Await asks for the route every awaitPoll, for awaitTimeout at most.
+// Await polls the kernel for a new address's local route every awaitPoll, and gives up after awaitTimeout.
 const (
 	awaitPoll    = 100 * time.Microsecond
 	awaitTimeout = 100 * time.Millisecond
@@ -279,8 +278,8 @@ func (l *kernelLink) lacksLocalRoute(ctx context.Context, addr netip.Addr) bool 
 func (l *kernelLink) SetLabels(forms map[netip.Addr]Form) { l.forms.Store(&forms) }
 
 // Check implements checker. It sends a request that can never succeed: to delete an IPv4 address that no interface has,
-// or to add IPv6's loopback address to the interface. EADDRNOTAVAIL is the good result, since the kernel would have
-// returned another error first if this process lacked the right or IPv6 were switched off.
+// or to add IPv6's loopback address to the interface. EADDRNOTAVAIL means that the check has passed, since the kernel
+// would have returned another error first if this process lacked the right or IPv6 were switched off.
 func (l *kernelLink) Check(ctx context.Context, addr netip.Addr) error {
 	if err := l.use(ctx); err != nil {
 		return err
@@ -476,10 +475,10 @@ func kernelAddr(p netip.Prefix) *netlink.Addr {
 	}}
 }
 
-// removeLeased removes those of the addresses that a Claimer has added from every interface in the namespace of the
-// calling thread. If all is set, it also removes any other address that looks like a Claimer's, in that it has a lease
-// and is deprecated. Old addresses from IPv6 router advertisements look the same, so an IPv6 address must also be a
-// /128.
+// removeLeased removes addresses that a Claimer has added, from every interface in the namespace of the calling thread.
+// It removes only the addresses in vips, unless all is set. With all, it also removes every address that looks like a
+// Claimer's: one that has a lease and is deprecated. Old addresses from IPv6 router advertisements look the same, so an
+// IPv6 address must also be a /128.
 func removeLeased(vips []netip.Addr, all bool) (did []string, err error) {
 	if len(vips) == 0 && !all {
 		return nil, nil

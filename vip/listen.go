@@ -24,8 +24,8 @@ type listener struct {
 	reannounced time.Time  // when scheduleReannounce last restarted the announcements
 }
 
-// listen handles frames until ctx ends: it answers requests, remembers the stations, and passes other hosts' claims of
-// our addresses to the runner.
+// listen handles frames until ctx ends: it answers requests, records which hosts have sent frames, and passes other
+// hosts' claims of our addresses to the runner.
 func (l *listener) listen(ctx context.Context) error {
 	close(l.listening)
 	heard := l.wire.Heard()
@@ -70,14 +70,14 @@ func (l *listener) handleFrame(ctx context.Context, f Frame) {
 	}
 }
 
-// isRequest reports whether the frame asks for an address of the group. An announcement looks like
-// a request, but asks nothing. Frames for other stations are not ours to answer.
+// isRequest reports whether the frame asks for an address of the group. It is false for a gratuitous ARP request, whose
+// target is its own sender, and for a frame addressed to another host.
 func (l *listener) isRequest(f Frame) bool {
 	return f.Target.IsValid() && f.Target != f.Owner && !f.Other && slices.Contains(l.cfg.Addrs, f.Target)
 }
 
-// respond answers the request, if this node holds the address, the kernel is mute about it, there
-// are not too many requests, and the gate is open.
+// respond answers an ARP or NDP request for a VIP that this node holds, unless the kernel answers it. The rate limit
+// and Config.Gate can suppress the answer.
 func (l *listener) respond(ctx context.Context, question Frame) {
 	l.sending <- struct{}{}
 	defer func() { <-l.sending }()
@@ -121,9 +121,9 @@ func (c *Claimer) answersFor(addr netip.Addr, now time.Time) bool {
 	return c.modeLocked(addr) == ModeKeeper && c.announcesLocked(now) && c.takenLocked()[addr] == nil
 }
 
-// Beat asks the answering goroutine to show that it is alive, and returns when it last did; zero
-// before the first time. It never waits. A caller that uses it at regular intervals notices one
-// interval later that requests are not answered.
+// Beat is a liveness check of the goroutine that answers ARP and NDP requests. It wakes that goroutine without waiting
+// for it, and returns when the goroutine was last active, or zero if it never was. So a caller that polls Beat notices
+// a hang one poll later.
 func (c *Claimer) Beat() time.Time {
 	chans.Wake(c.ping)
 	c.mu.Lock()
@@ -142,7 +142,7 @@ func (c *Claimer) BeatAfter(d time.Duration) time.Time {
 	return c.Beat()
 }
 
-// Stations counts the other hosts that were heard. Only ARP and NDP frames count.
+// Stations counts the other hosts from which an ARP or NDP frame has arrived within the last minute.
 func (c *Claimer) Stations() Stations { return c.stations.count(time.Now()) }
 
 // SpokeTo appends to list the hosts that have sent a unicast frame to this node, such as an answer to Solicit, since
@@ -152,14 +152,14 @@ func (c *Claimer) SpokeTo(list []Station, since time.Time) []Station {
 }
 
 // Heard appends to list the hosts that have sent any ARP or NDP frame since the given time, the latest first. A frame's
-// time is when the kernel received it. A host appears once for each of its addresses, with at most one of IPv4 and one
-// of IPv6, or once without an address if none is known.
+// time is when the kernel received it. A host appears up to twice: with its latest IPv4 address, and with its latest
+// IPv6 address. If neither is known, it appears once without an address.
 func (c *Claimer) Heard(list []Station, since time.Time) []Station {
 	return c.stations.heard(list, since)
 }
 
-// HeardOther reports whether the kernel has received a frame since the given time from any host except the one whose
-// hardware address is than. If than is nil, every host counts. A true result proves that this node can receive.
+// HeardOther reports whether an ARP or NDP frame from another host has arrived since the given time. Frames from the
+// hardware address in the argument than do not count; it may be nil. A true result proves that this node can receive.
 func (c *Claimer) HeardOther(than net.HardwareAddr, since time.Time) bool {
 	return c.stations.heardOther(than, since)
 }
@@ -205,7 +205,7 @@ const stationTTL = time.Minute
 // first.
 const maxStations = 256
 
-// Stations is what was heard of other hosts on the segment.
+// Stations summarizes which other hosts on the segment have recently sent ARP or NDP frames.
 type Stations struct {
 	Count  int       // distinct hardware addresses heard within the last 60 s, at most 256
 	Newest time.Time // when the kernel received the newest frame of any of them; zero: none

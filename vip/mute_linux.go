@@ -53,11 +53,11 @@ type kernelMuter struct {
 
 var _ Muter = (*kernelMuter)(nil)
 
-// OpenMuter opens netlink sockets in the network namespace of the calling thread. group gives the
-// table its name: tandem_ and the group's name, without unusual characters. Each group on a node
-// needs its own name, and should keep it, so that the next run finds the table of a crashed one.
-// OpenMuter needs CAP_NET_ADMIN. If nftables is not available, it returns a Muter that mutes
-// nothing, and whose State says why. It returns an error only for wrong arguments.
+// OpenMuter opens netlink sockets in the network namespace of the calling thread. group gives the table its name:
+// tandem_ and the group's name, without unusual characters. Each group on a node needs its own name, and should keep
+// it, so that a restarted process finds the table that it left in a crash. OpenMuter needs CAP_NET_ADMIN. If nftables
+// is not available, it returns a Muter that mutes nothing, and whose State says why. It returns an error only for wrong
+// arguments.
 func OpenMuter(ifi Interface, group string, addrs ...netip.Addr) (Muter, error) {
 	cfg, err := Config{Addrs: addrs}.withDefaults()
 	if err != nil {
@@ -162,7 +162,7 @@ func (m *kernelMuter) families() []*muteFamily { return []*muteFamily{&m.four, &
 // holds mu.
 func (m *kernelMuter) install(f *muteFamily) error {
 	if len(f.vips) == 0 {
-		return m.conn.Remove(f.family, m.table) // an earlier run may have had VIPs of this family
+		return m.conn.Remove(f.family, m.table) // an earlier process may have had VIPs of this family
 	}
 	protection, err := m.conn.Protection()
 	if err == nil {
@@ -204,9 +204,10 @@ func (m *kernelMuter) replace(f *muteFamily) error {
 	return err
 }
 
-// fill does the work of replace. It keeps an existing table and its chain, and replaces only the rules. A new chain
-// would come before the old chain on their hook. A packet that passes the still inactive new chain before the commit,
-// and the deleted old chain after the commit, would meet no rule. That was seen once in thousands of packets.
+// fill does the work of replace. It keeps an existing table and its chain, and replaces only the rules. Replacing the
+// chain can let a packet through unfiltered, as was seen once in thousands of packets. A new chain runs before the old
+// one on their hook. So a packet could pass the new chain just before the commit activates it, and reach the old chain
+// just after the commit has deleted it.
 func (m *kernelMuter) fill(f *muteFamily, exists bool) error {
 	commit := func(b *nft.Batch) error {
 		b.Keep(f.family, m.table, nil)
@@ -317,7 +318,8 @@ func (m *kernelMuter) restore() bool {
 			continue
 		}
 		state := f.get()
-		state.InForce = state.Owned // an owned table has a copy that is still in force; see nft.ByTwin
+		// If the table is Owned, a second copy of it still mutes the kernel; see nft.ByTwin.
+		state.InForce = state.Owned
 		state.Restored++
 		f.set(state)
 		ok = m.install(f) == nil && ok
@@ -393,9 +395,10 @@ type muteFamily struct {
 	hook   uint32
 	vips   []mutedVIP
 	rules  func(b *nft.Batch, table string, vips []mutedVIP, noRewrite bool)
-	// noRewrite means that the kernel's requests with a VIP as the sender go out unchanged: since Linux 6.18.44 no user
-	// namespace may change packets. If these requests were dropped instead, the active balancer could not find its
-	// clients. From a muted node that drains, such a request may mislead a neighbour until the next announcement.
+	// noRewrite is set if the kernel forbids rules that change packets, as it does in user namespaces since Linux
+	// 6.18.44. The kernel's ARP and NDP requests then keep a VIP as their sender. Dropping them is no option, since the
+	// active balancer could not resolve its clients. The cost is that a draining node's request may point a neighbour
+	// at that node until the VIP is next announced.
 	noRewrite bool
 	commit    func(*nft.Batch) error // replaces the commit to the kernel; set only by tests
 	muted     bool                   // the table was installed at least once; kernelMuter.mu protects this field

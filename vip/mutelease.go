@@ -2,9 +2,9 @@ package vip
 
 import "time"
 
-// The muting of the kernel has a lease, which always ends later than the lease of the addresses. So the kernel never
-// answers for an address that a dead process left behind. And since the muting does end, a program that starts later,
-// such as keepalived, can use that address.
+// The nftables rules that keep the kernel from answering for the VIPs (the muting) expire unless they are renewed. They
+// always expire later than the addresses. So the kernel never answers for an address that a dead process left behind.
+// And since the muting does end, a program that starts later, such as keepalived, can use that address.
 
 // leasedMuter is a Muter whose effect can end by itself.
 type leasedMuter interface {
@@ -13,15 +13,15 @@ type leasedMuter interface {
 }
 
 const (
-	// muteMargin is how much longer than the addresses the muting lasts, at least. It covers the kernel's delay in
-	// removing an expired address.
+	// muteMargin is the minimum time for which the kernel stays muted after the addresses' lease has ended. It covers
+	// the kernel's delay in removing an expired address.
 	muteMargin = 500 * time.Millisecond
 	// maxMuteRenewal is the longest interval between renewals of the muting. Renewals should be rare: each is an
 	// nftables transaction, which forces any program that is listing the ruleset to start over.
 	maxMuteRenewal = 10 * time.Second
 )
 
-// muteLease tracks when the muting and the addresses expire. Use it only after Claimer.begin.
+// muteLease tracks when the muting and the addresses expire. The lock that Claimer.begin takes protects it.
 type muteLease struct {
 	end      time.Time // when the muting ends, as last passed to MuteUntil
 	addrsEnd time.Time // when the leases of all added addresses have ended
@@ -34,8 +34,9 @@ func (l *muteLease) cover(end time.Time) {
 	}
 }
 
-// renewMuting makes the muting outlast the addresses on the interface, and last at least until the given time. It
-// shortens a muting that lasts much longer, as after a drain. Call it only after begin.
+// renewMuting keeps the kernel muted until the addresses on the interface have expired, and at least until the given
+// time. If the muting would last much longer than that, as after a drain, renewMuting shortens it. The caller must hold
+// the lock that begin takes.
 func (c *Claimer) renewMuting(until time.Time) {
 	muter, ok := c.cfg.Muter.(leasedMuter)
 	if !ok {
@@ -56,7 +57,7 @@ func (c *Claimer) renewMuting(until time.Time) {
 	}
 }
 
-// muteForGood makes the muting permanent, so that it no longer expires. Call it only after begin.
+// muteForGood makes the muting permanent, so that it no longer expires. The caller must hold the lock that begin takes.
 func (c *Claimer) muteForGood() error {
 	c.muteLease.end = time.Time{}
 	if muter, ok := c.cfg.Muter.(leasedMuter); ok {

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// This file handles the Claimer's own node: the interface may change, and an earlier run or another program may have
-// added addresses of the group.
+// This file handles the Claimer's own node: the interface may change, and an earlier process or another program may
+// have added addresses of the group.
 
 // Optional interfaces of a Link, Wire or Muter. kernelLink, kernelWire and kernelMuter implement those that apply to
 // them.
@@ -36,16 +36,17 @@ type (
 	}
 )
 
-// follow notes the present state of the interface, and informs wire and muter if it has changed. Call it only
-// after begin.
+// follow notes the current state of the interface, and informs wire and muter if it has changed. The caller must hold
+// the lock that begin takes.
 func (c *Claimer) follow(st LinkState) error {
 	now := st.Interface
 	if now.Index == 0 {
-		return nil // this Link cannot tell
+		return nil // this Link does not report the interface's index and MAC address
 	}
 	was := c.interfaceNow()
 	for _, a := range st.Addrs {
-		// Own supplies the sender of our requests. A tentative address is left out, since answers to it would be lost.
+		// Our ARP and NDP requests take their sender address from now.Own. A tentative address is left out, since
+		// answers to it would be lost.
 		if !a.Tentative && !slices.Contains(c.cfg.Addrs, a.Prefix.Addr()) {
 			now.Own = append(now.Own, a.Prefix)
 		}
@@ -106,7 +107,7 @@ func (c *Claimer) interfaceNow() Interface {
 
 // foundAddrs lists the addresses of the group that are on this node while nothing is held.
 type foundAddrs struct {
-	ours    []netip.Prefix // put there by an earlier Claim: they have a lease
+	ours    []netip.Prefix // added by an earlier Claim, and recognised by their lease
 	foreign []netip.Prefix // put there by another program
 	err     error          // ErrNotOurs, if the kernel answers for an address in foreign
 }
@@ -197,8 +198,8 @@ func (k *runner) updateBlocked(ctx context.Context, st LinkState, stErr error) {
 	}
 }
 
-// blocker returns why a Claim would fail, as far as that is known without trying. It asks the kernel from
-// time to time, and at each call while the kernel refuses.
+// blocker returns why a Claim would fail, as far as that is known without trying. It checks that the kernel would
+// accept the addresses once per checkInterval, or at each call if the last check has failed.
 func (k *runner) blocker(ctx context.Context, st LinkState, known error) error {
 	switch {
 	case known != nil:

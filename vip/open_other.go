@@ -28,5 +28,6 @@ func ReleaseAll(context.Context, ...netip.Addr) ([]string, error) { return nil, 
 
 var processStart = time.Now()
 
-// bootClock replaces CLOCK_BOOTTIME. On this system nothing is ever held.
+// bootClock stands in for Linux's CLOCK_BOOTTIME. It need not count suspended time, since no VIP can be held on this
+// system.
 func bootClock() time.Duration { return time.Since(processStart) }

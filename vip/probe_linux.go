@@ -34,8 +34,8 @@ func (w *kernelWire) Probe(ctx context.Context, addr netip.Addr) (net.HardwareAd
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%s: probing %s before Run: %w", w.name(), addr, ctx.Err())
 	}
-	// The fabric's answer to a second broadcast would look like a confirmation, so concurrent calls for one address
-	// share a single probe.
+	// Concurrent calls for one address share a single probe. Otherwise a switch could answer one call's broadcast from
+	// its cache, and another call would take that for the owner's answer to its unicast probe.
 	result := w.probing.DoChan(addr.String(), func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), longestProbe)
 		defer cancel()
@@ -88,7 +88,7 @@ func (w *kernelWire) probeAt(ctx context.Context, addr netip.Addr, station net.H
 		case owner := <-p.answer:
 			return owner, nil
 		case <-ticker.C:
-		case <-w.ended: // the answers were not read, so silence proves nothing
+		case <-w.ended: // Run no longer reads answers, so a missing answer proves nothing
 			return nil, ErrClosed
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -139,7 +139,8 @@ func (w *kernelWire) sendProbe(addr netip.Addr, station net.HardwareAddr) error 
 }
 
 // answerProbes passes the frame's hardware address to the probes that wait for f.Owner. ofRequest means that the frame
-// answers an ordinary request. Such a frame may come from the fabric's cache, so it does not confirm an owner.
+// answers an ordinary request, not a probe. A switch may have sent such a frame from its cache, so the unicast probe
+// that confirms an owner ignores it.
 func (w *kernelWire) answerProbes(f Frame, ofRequest bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

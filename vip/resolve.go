@@ -29,9 +29,8 @@ func (c *Claimer) resolved(f Frame) {
 	}
 }
 
-// Resolve asks for the hardware address of another host on the segment, such as a peer for
-// SetPeers. It asks as often, and waits as long, as Probe ([ProbeTime]), and returns nil if the
-// host does not answer. It waits until Run runs.
+// Resolve asks for the hardware address of another host on the segment, such as a peer for SetPeers. It sends up to
+// three requests, and returns nil if the host does not answer within [ProbeTime]. It blocks until Run has started.
 func (c *Claimer) Resolve(ctx context.Context, addr netip.Addr) (mac net.HardwareAddr, err error) {
 	// Save a frame if the host was heard in the last second. That is common when the program starts, since the kernels
 	// of the nodes have just resolved each other.

@@ -15,10 +15,10 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/alarm"
 )
 
-// Run keeps the claimed addresses until ctx ends, and then returns nil. Call it once. It first
-// mutes the kernel (Config.Muter), and then removes what an earlier run left on the interface, or
-// adopts it (Config.Adopt). It does not release the addresses at its end: for an orderly end call
-// Release and Unmute; otherwise their lease ends.
+// Run keeps the claimed addresses until ctx ends, and then returns nil. Call it once. It first mutes the kernel
+// (Config.Muter), and then removes the addresses that an earlier process left on the interface, or adopts them
+// (Config.Adopt). It does not release the addresses when it returns. To stop cleanly, call Release and Unmute;
+// otherwise the addresses stay until their lease ends.
 //
 // While the interface is missing, Run waits until one of that name is back. It returns [ErrRenamed]
 // if an interface of another name has replaced it, [ErrNotOurs] if another program has put an
@@ -58,19 +58,19 @@ func (c *Claimer) maintain(ctx context.Context) error {
 	k := &runner{Claimer: c, claims: l.claims, carrier: true, defended: make(map[netip.Addr]time.Time), nextDefence: make(map[netip.Addr]time.Time)}
 	g.Go(func() error { return k.loop(ctx, changes) })
 	err = g.Wait()
-	for range changes { // until the watch has ended as well
+	for range changes { // wait until the goroutine of link.Watch has ended too
 	}
 	return err
 }
 
-// cleanUpAtStart handles the addresses of an earlier run that was killed.
+// cleanUpAtStart mutes the kernel, and then removes or adopts the addresses that a killed process left behind.
 func (c *Claimer) cleanUpAtStart(ctx context.Context) error {
 	if err := c.begin(ctx); err != nil {
 		return err
 	}
 	defer c.end()
 	if _, held := c.heldSince(); held {
-		return nil // Claim came first
+		return nil // Claim was called before Run, so the addresses are not leftovers
 	}
 	if err := c.muteKernel(ctx); err != nil {
 		return err
@@ -156,7 +156,7 @@ func (k *runner) loop(ctx context.Context, changes <-chan LinkEvent) error {
 	}
 }
 
-// exclusive runs f as the one operation on link and wire.
+// exclusive runs f while no other operation uses link and wire.
 func (k *runner) exclusive(ctx context.Context, f func() error) error {
 	if err := k.begin(ctx); err != nil {
 		return err
@@ -165,8 +165,8 @@ func (k *runner) exclusive(ctx context.Context, f func() error) error {
 	return f()
 }
 
-// onTimer does what is due. It renews the lease first: if the process was paused for longer than the
-// lease, that is noticed there, before anything is announced.
+// onTimer does what is due. It renews the lease first. So if the lease has expired during a pause of the process, that
+// is noticed before anything is announced.
 func (k *runner) onTimer(ctx context.Context) error {
 	if !time.Now().Before(k.reconcileAt) {
 		if err := k.reconcile(ctx); err != nil {
@@ -206,7 +206,7 @@ func (k *runner) announceNow(ctx context.Context, why occasion) {
 
 // linkChanged handles an event of netlink.
 func (k *runner) linkChanged(ctx context.Context, change LinkEvent) error {
-	k.allowed = permission{} // what the kernel said before may no longer hold
+	k.allowed = permission{} // check again whether the kernel would accept the addresses
 	switch change.Change {
 	case CarrierLost:
 		k.setCarrier(ctx, false)
@@ -342,13 +342,14 @@ func (k *runner) restartAnnouncements(ctx context.Context) {
 	k.announceNow(ctx, corrected)
 }
 
-// handleClaim checks whether another station claims an address that we hold. It reports that, and defends
-// the address at most once in DEFEND_INTERVAL: RFC 5227, 2.4 (c). If the stranger claims the address
-// again before that time has passed, the next defence follows at its end. Otherwise the neighbours
-// would keep the stranger's hardware address.
+// handleClaim handles a frame in which another host claims an address of the group. If this node holds the address, it
+// reports a Conflict. Unless the host is a peer, it also defends the address by announcing it, at most once per
+// defendInterval (RFC 5227, 2.4 (c)). A claim within that interval is answered when the interval ends; otherwise the
+// neighbours would keep the other host's hardware address.
 func (k *runner) handleClaim(ctx context.Context, f Frame) {
 	since, ours := k.announcesSince()
-	spokeForGroup := ours && k.cfg.Mover == nil && !f.At.Before(since) // when the frame arrived
+	// A frame that arrived before this node claimed the group is no conflict.
+	spokeForGroup := ours && k.cfg.Mover == nil && !f.At.Before(since)
 	if !spokeForGroup || !slices.Contains(k.free(), f.Owner) {
 		return
 	}
@@ -391,8 +392,8 @@ func (k *runner) defend(ctx context.Context, addr netip.Addr, triggered time.Tim
 	return errors.Join(err, k.wire.Ask(ctx, addr))
 }
 
-// fatalError returns errors of the link after which Run must end, and nil for errors that may be temporary, which it
-// records for Status.
+// fatalError returns err if it is ErrClosed, which ends Run. Any other error may be temporary, so fatalError records it
+// for Status and returns nil.
 func (k *runner) fatalError(ctx context.Context, err error) error {
 	if errors.Is(err, ErrClosed) {
 		return err

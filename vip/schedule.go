@@ -2,10 +2,10 @@ package vip
 
 import "time"
 
-// announceOffsets are the times of the announcements after a claim. On a quiet bridge the first one
-// was enough in 40 of 40 moves. The others replace lost frames: 50, 150 and 500 ms are for full
-// queues and busy hosts; 1 and 2 s are for what RFC 5227 does with ANNOUNCE_NUM 2 and
-// ANNOUNCE_INTERVAL 2 s; 5 s is for switch ports that forward only some seconds after they came up.
+// announceOffsets are the times of the announcements after a claim. On an idle bridge the first one was enough in 40 of
+// 40 measured moves of a VIP. The others make up for lost frames. Those at 50, 150 and 500 ms help with full queues and
+// busy hosts. Those at 1 and 2 s correspond to RFC 5227, which announces twice, 2 s apart. The one at 5 s is for switch
+// ports that begin to forward only some seconds after they come up.
 var announceOffsets = [...]time.Duration{
 	0,
 	50 * time.Millisecond,

@@ -12,31 +12,31 @@ import (
 // Status is a snapshot of a Claimer.
 type Status struct {
 	Held       bool
-	Quiet      bool         // held, but muted: see Mute
+	Quiet      bool         // the addresses are held, but not announced or answered for; see Mute
 	Addrs      []netip.Addr // the group, held or not
 	Since      time.Time    // when Held last changed; zero if it never has
 	Renewed    time.Time    // last renewal of the whole group which the kernel acknowledged
 	LeaseUntil time.Time    // when the addresses are removed unless they are renewed; zero when not held
-	Announced  uint64       // announcements sent, of all addresses, ever
+	Announced  uint64       // announcements sent so far, summed over all addresses
 	Answered   uint64       // requests answered
 	Flooded    uint64       // requests not answered because there were too many in one second
 	Refused    uint64       // frames that the gate refused; Gate.Refused has the reasons
-	IPv4, IPv6 FamilyStatus // how requests are answered; known once Run or Claim has begun
+	IPv4, IPv6 FamilyStatus // who answers ARP and NDP requests; valid once Run or Claim has begun
 	Carrier    bool         // as last seen by Run
 	Missed     uint64       // frames dropped because this node read too slowly
 	Err        error        // why the last renewal or announcement failed; nil when it did not
 
-	// Blocked is why a Claim would fail now, as far as this is known without trying: another
-	// program holds an address of the group here, this process lacks a right, or the interface is
-	// missing. Run keeps it up to date. While the addresses are held, it only reports a missing
-	// interface; they are added again when it is back.
+	// Blocked is why a Claim would fail now, as far as this is known without trying: another program holds an address
+	// of the group here, this process lacks a right, or the interface is missing. Run keeps it up to date. While the
+	// addresses are held, Blocked only reports a missing interface. The addresses are added again when the interface is
+	// back.
 	Blocked error
 	// Foreign lists addresses of the group that another program has put on this node. The kernel is
 	// kept silent about them, and a Claim takes them over.
 	Foreign []netip.Prefix
 	// Taken has the addresses that are left to other hosts, with their hardware addresses: see Config.SkipTaken.
 	Taken map[netip.Addr]net.HardwareAddr
-	// Interface is the present interface, with this node's own addresses.
+	// Interface is the current state of the interface, with this node's own addresses.
 	Interface Interface
 }
 
@@ -142,17 +142,16 @@ type Event struct {
 	Kind EventKind
 	At   time.Time        // the time of the newest occurrence
 	Addr netip.Addr       // the address concerned; set for Conflict and Lost
-	By   net.HardwareAddr // Conflict: the newest claimant
-	Peer bool             // Conflict: By was named in SetPeers
-	// Count is how many occurrences this event stands for, at least 1. If the reader is slow, only
-	// the newest event of each subject (the conflict or the loss of an address, the carrier, the
-	// lease) waits, and it counts the ones that it replaced. So the queue is bounded, and every
-	// occurrence is counted.
+	By   net.HardwareAddr // for Conflict, the host that claimed Addr most recently
+	Peer bool             // for Conflict, whether By was named in SetPeers
+	// Count is how many occurrences this event stands for, at least 1. If the reader is slow, a new event replaces an
+	// unread one about the same subject, and takes over its count. The subjects are the carrier, the lease, each
+	// address's conflicts and each address's losses. So the queue is bounded, and every occurrence is counted.
 	Count int
 }
 
-// eventQueue holds the events that were not read yet, the oldest subject first: at most two for
-// each address and two for the group. It belongs to Run's goroutine.
+// eventQueue holds the unread events, oldest first. It has at most one event for each subject: a Conflict and a Lost
+// for each address, one Expired, and one LinkUp or LinkDown. It belongs to Run's goroutine.
 type eventQueue []Event
 
 // subject is what an event is about. The queue keeps only the newest event of each subject.

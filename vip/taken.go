@@ -41,13 +41,14 @@ func Owners(ctx context.Context, wire Wire, addrs ...netip.Addr) (map[netip.Addr
 // watchesTaken reports whether Run probes for other hosts that have addresses of the group; see Config.SkipTaken.
 func (c *Claimer) watchesTaken() bool { return c.cfg.SkipTaken && c.cfg.Mover == nil }
 
-// skipsTaken says whether the group can do without some of its addresses.
+// skipsTaken reports whether addresses that other hosts have are left out of a Claim; see Config.SkipTaken.
 func (c *Claimer) skipsTaken() bool { return c.watchesTaken() && len(c.cfg.Addrs) > 1 }
 
-// refuseTaken returns an error if hosts other than peers have all addresses of the group, and no peer was seen to hold
-// the group. That can happen in a takeover, since the previous active peer may have been configured with other
-// addresses. refuseTaken probes only if such hosts have answered before, so that an ordinary takeover does not wait. It
-// refuses nothing while no peer is known, since the hosts that answered could then be peers.
+// refuseTaken keeps Claim from taking a group whose addresses all belong to strangers (hosts that are not peers). That
+// can happen in a takeover, since the previous active peer may have been configured with other addresses. It probes the
+// addresses, and returns an error if strangers still answer for all of them. So that an ordinary takeover does not
+// wait, it does this only if strangers have answered for all of them before, and no peer was seen to hold the group.
+// While no peer is known it refuses nothing, since the hosts that answered could be peers.
 func (c *Claimer) refuseTaken(ctx context.Context) error {
 	c.mu.Lock()
 	doubt := len(c.strangers) == len(c.cfg.Addrs) && len(c.peers) > 0 && !c.peerHeld && !c.st.Held
@@ -73,8 +74,8 @@ func (c *Claimer) notePeersClaim(mac net.HardwareAddr) {
 	}
 }
 
-// ExpectTakeover says that the group's addresses belong to a host from which this node may take them, although it is no peer,
-// such as a VRRP router. With Config.SkipTaken, Claim then succeeds even if that host still answers for all of them.
+// ExpectTakeover allows this node to take the group's addresses from a host that is not a peer, such as a VRRP router.
+// With Config.SkipTaken, Claim then succeeds even if that host still answers for all of them.
 func (c *Claimer) ExpectTakeover() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,7 +99,8 @@ func (c *Claimer) free() []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(c.cfg.Addrs), func(a netip.Addr) bool { return taken[a] != nil })
 }
 
-// probeEach is Probe for a group that skips taken addresses.
+// probeEach implements Probe for Config.SkipTaken. It returns an owner only if that is a peer, or if other hosts have
+// all addresses. Otherwise it records which addresses are taken.
 func (c *Claimer) probeEach(ctx context.Context) (net.HardwareAddr, error) {
 	owners, err := Owners(ctx, c.wire, c.cfg.Addrs...)
 	for _, a := range c.cfg.Addrs {

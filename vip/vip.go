@@ -55,13 +55,13 @@ type Address struct {
 	Tentative bool
 }
 
-// LinkState is the present state of an interface.
+// LinkState is the current state of an interface.
 type LinkState struct {
 	Carrier bool // the interface is up, and its link is connected
 	Addrs   []Address
 	// Elsewhere lists the addresses of this node's other interfaces.
 	Elsewhere []Address
-	// Interface has the present name, index and MAC address, or is zero if the Link does not know them. The index
+	// Interface has the current name, index and MAC address, or is zero if the Link does not know them. The index
 	// changes when the interface is deleted and created again.
 	Interface Interface
 }
@@ -104,17 +104,17 @@ type Link interface {
 // Wire exchanges frames with the neighbours: ARP for IPv4, NDP for IPv6. All methods are safe for
 // concurrent use.
 type Wire interface {
-	// Run reads frames until ctx ends (nil) or the Wire is closed ([ErrClosed]). There is at most
-	// one Run for each Wire.
+	// Run reads frames. It returns nil when ctx ends, and [ErrClosed] when the Wire is closed. There is at most one Run
+	// for each Wire.
 	Run(ctx context.Context) error
-	// Probe asks the segment which host has addr, without claiming it. It returns the hardware
-	// address of the first other host that answers, or nil if none does within ProbeTime. Run
-	// must run to read the answers: Probe waits for it, and returns [ErrClosed] if it has ended.
+	// Probe asks the segment which host has addr, without claiming it. It returns the hardware address of the first
+	// other host that answers, or nil if none does within ProbeTime. Only Run reads the answers, so Probe blocks until
+	// Run has started, and returns [ErrClosed] if Run has ended.
 	Probe(ctx context.Context, addr netip.Addr) (owner net.HardwareAddr, err error)
 	// Announce sends one announcement that addr is at this interface.
 	Announce(ctx context.Context, addr netip.Addr) error
-	// Answer answers a request, which is an ARP request or a neighbour solicitation: its target is
-	// at this interface.
+	// Answer replies to an ARP request or a neighbour solicitation. The reply says that the requested address is at
+	// this interface.
 	Answer(ctx context.Context, question Frame) error
 	// Ask asks the host that has addr for its hardware address, with this node's own address as the
 	// sender. It does not wait; the answer arrives by Heard.
@@ -138,7 +138,7 @@ type FrameKind int
 // The frames a Wire hears.
 const (
 	ARPRequest    FrameKind = iota + 1
-	ARPReply                // also an announcement in reply form
+	ARPReply                // includes gratuitous ARP replies
 	Solicitation            // NDP, RFC 4861, 4.3
 	Advertisement           // NDP, RFC 4861, 4.4
 )
@@ -148,7 +148,7 @@ type Frame struct {
 	At     time.Time // when the kernel received it
 	Kind   FrameKind
 	Source net.HardwareAddr // the source address in the Ethernet header
-	Owner  netip.Addr       // the address that the frame says is at MAC; invalid for a probe
+	Owner  netip.Addr       // the IP address that the sender says it has; invalid for a probe
 	MAC    net.HardwareAddr // the hardware address claimed for Owner
 	Target netip.Addr       // the address asked for, in requests and solicitations
 	Direct bool             // the frame was unicast to this interface
@@ -162,21 +162,20 @@ type Frame struct {
 //
 // All methods may be called from any goroutine and take at most a few seconds.
 type Muter interface {
-	// Mute makes the kernel silent. It takes over the tables of a crashed run in one step, so the
-	// kernel never answers in between. If the kernel or the rights of this process do not allow it,
-	// that is no error: State says so. It returns [ErrNotOurs] if another running process mutes the
-	// same group.
+	// Mute makes the kernel silent. It takes over the tables of a crashed process in one step, so the kernel never
+	// answers in between. If the kernel cannot be muted, or this process lacks the right, Mute returns nil and State
+	// has the reason. It returns [ErrNotOurs] if another running process mutes the same group.
 	Mute(ctx context.Context) error
 	// State returns what is muted, without asking the kernel.
 	State() MuteState
-	// Run restores the muting within milliseconds if another program removes it. It runs until ctx ends (nil) or the
-	// Muter is closed ([ErrClosed]). There is at most one Run for each Muter.
+	// Run restores the muting within milliseconds if another program removes it. It returns nil when ctx ends, and
+	// [ErrClosed] when the Muter is closed. There is at most one Run for each Muter.
 	Run(ctx context.Context) error
 	// Unmute lets the kernel answer again, at an orderly end. Calling it twice is no error.
 	Unmute(ctx context.Context) error
-	// Close closes the sockets. The kernel stays muted, as after a crash, and the next run takes that over. If a
-	// Claimer has used the Muter of [OpenMuter], the muting ends by itself soon after the lease of the addresses has
-	// ended.
+	// Close closes the sockets. The kernel stays muted, as after a crash, and the next process can take the muting
+	// over. If a Claimer has used the Muter of [OpenMuter], the muting ends by itself soon after the lease of the
+	// addresses has ended.
 	Close() error
 }
 

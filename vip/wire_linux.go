@@ -137,8 +137,8 @@ func (w *kernelWire) read(ctx context.Context, socket *frameSocket, decode func(
 		case w.closed.Load():
 			return fmt.Errorf("%s: reading: %w", w.name(), ErrClosed)
 		case err != nil:
-			// ENETDOWN, once each time the interface goes down or away. The pause keeps
-			// an error that repeats from becoming a busy loop.
+			// The socket returns ENETDOWN once each time the interface goes down or is deleted. The pause keeps an
+			// error that repeats from becoming a busy loop.
 			select {
 			case <-ctx.Done():
 			case <-time.After(readErrorPause):
@@ -196,8 +196,8 @@ func (w *kernelWire) Answer(ctx context.Context, q Frame) error {
 	return nil
 }
 
-// Ask implements Wire. The request has a sender, since one without would disturb a host that is
-// just probing for its own address (RFC 5227, 2.1.1; RFC 4862, 5.4.3).
+// Ask implements Wire. The request has this node's address as its sender. Without a sender it would be a probe, and a
+// host that is just probing for addr would see an address conflict (RFC 5227, 2.1.1; RFC 4862, 5.4.3).
 func (w *kernelWire) Ask(ctx context.Context, addr netip.Addr) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -231,7 +231,7 @@ func (w *kernelWire) AskAs(ctx context.Context, addr netip.Addr, s Station) erro
 
 var errNoOwn = errors.New("this node has no address of that family on the interface")
 
-// send builds the frame of addr's family and sends it.
+// send builds a frame and sends it. It calls four to build the frame if addr is an IPv4 address, and six otherwise.
 func (w *kernelWire) send(
 	addr netip.Addr,
 	four func(net.HardwareAddr, netip.Addr) ([]byte, error),
@@ -281,10 +281,10 @@ func wireError(ifi Interface, doing string, err error) error {
 	return fmt.Errorf("%s: %s: %w", ifi.Name, doing, err)
 }
 
-// frameSocket is a packet socket with the time at which the kernel received each frame. A frame may wait in the socket
-// while this process is busy or paused, and then its content may be outdated. Only one goroutine may receive. The
-// socket uses raw system calls, which is safe because they never block. An ordinary system call would wake the Go
-// runtime's monitor thread for each frame.
+// frameSocket is a packet socket that reports when the kernel received each frame. That time reveals outdated frames,
+// which have waited in the socket while this process was busy or paused. Only one goroutine may receive. The socket
+// uses raw system calls, which is safe because they never block. An ordinary system call would wake the Go runtime's
+// monitor thread for each frame.
 type frameSocket struct {
 	*packet.Conn
 	raw       syscall.RawConn
@@ -388,8 +388,9 @@ func (s *frameSocket) receive() (frame []byte, at time.Time, pkttype uint8, err 
 	return s.buf[:n], receivedAt(s.oob[:msg.Controllen], time.Now()), from.Pkttype, nil
 }
 
-// receivedAt reads the kernel's timestamp, two 64-bit numbers of the wall clock, and converts it
-// relative to now, so that it can be compared with monotonic times.
+// receivedAt returns the kernel's receive timestamp from the control messages in oob, or now if there is none. The
+// timestamp is wall-clock time. The result is computed as now minus the frame's age, so that it has a monotonic
+// reading.
 func receivedAt(oob []byte, now time.Time) time.Time {
 	msgs, err := unix.ParseSocketControlMessage(oob)
 	if err != nil {

@@ -133,15 +133,15 @@ func (n *Network) Lose(share float64) {
 	n.loss = share
 }
 
-// Streams returns how many streams the host at addr has taken so far.
+// Streams returns how many streams have been opened to the host at addr so far.
 func (n *Network) Streams(addr string) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.opened[netip.MustParseAddr(addr)]
 }
 
-// route returns the host that receives traffic for the address to, or nil if the traffic is lost. packet is false for a
-// stream, which also needs the way back.
+// route returns the host that receives traffic for the address to, or nil if the traffic is lost. packet is true for a
+// datagram and false for a stream. A stream also fails if the reverse path is cut.
 func (n *Network) route(from *Transport, to string, packet bool) (*Transport, error) {
 	dest, err := netip.ParseAddrPort(to)
 	if err != nil || dest.Port() != Port {
@@ -226,7 +226,7 @@ func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	return now, nil
 }
 
-// Exchange sends datagram to to and returns the answer, or waits until ctx ends if there is none.
+// Exchange sends datagram to the given address and returns the answer, or waits until ctx ends if there is none.
 func (t *Transport) Exchange(ctx context.Context, to netip.AddrPort, datagram []byte) ([]byte, error) {
 	if answer := t.net.listener(t, to); answer != nil {
 		if b := answer(t.addr, datagram); b != nil && t.net.returns(to.Addr(), t) {

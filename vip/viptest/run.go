@@ -1,9 +1,8 @@
 // Package viptest tests holders of virtual addresses.
 //
-// [Run] is a table of behaviours, each named after the sentence it proves, which
-// runs against any [Net]: [NewSegment], a simulated Ethernet segment for use in
-// testing/synctest, and (in package vip's own tests) network namespaces of the real
-// kernel. So the simulation is held to what the kernel does.
+// [Run] runs a table of behaviour tests against any [Net]. One Net is [NewSegment], a simulated Ethernet segment for
+// use in testing/synctest. Package vip's own tests also run the table in network namespaces of the real kernel, which
+// checks that the simulation behaves like the kernel.
 //
 // A [Segment] has stations, each with addresses that have leases, a carrier, and a neighbour cache that accepts updates
 // by Linux's rules. [Station.Link] and [Station.Wire] are the fakes of vip.Link and vip.Wire.
@@ -38,30 +37,29 @@ type Host interface {
 	OpenWire() (vip.Wire, error)
 	OpenMuter(group string, addrs ...netip.Addr) (vip.Muter, error)
 
-	// Addrs lists what is on the interface now, asked of the kernel.
+	// Addrs asks the kernel which addresses are on the interface now.
 	Addrs() ([]netip.Prefix, error)
 	// AddAddr and DelAddr act like another program on this host.
 	AddAddr(p netip.Prefix) error
 	DelAddr(p netip.Prefix) error
-	// SetCarrier pulls the cable and plugs it back.
+	// SetCarrier plugs the cable in if up is true, and pulls it otherwise.
 	SetCarrier(up bool) error
 
-	// Resolve returns the hardware address to which the host sends packets for addr.
-	// It asks the segment if the neighbour cache has no entry; nil if no host answers
-	// soon.
+	// Resolve returns the hardware address to which the host sends packets for addr. If the neighbour cache has no
+	// entry, it sends a request, and returns nil if no host answers soon.
 	Resolve(addr netip.Addr) (net.HardwareAddr, error)
 	// Forget removes addr from the neighbour cache.
 	Forget(addr netip.Addr) error
 }
 
-// Eventually waits for the condition, and fails the test when it does not come in a time that is long enough for the
-// busiest machine.
+// Eventually waits until cond is true. It fails the test after a timeout that is long enough even for a very busy
+// machine.
 func Eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	testenv.Until(t, what, cond)
 }
 
-// Node is a Claimer at work on a Host.
+// Node is a running Claimer on a Host.
 type Node struct {
 	*vip.Claimer
 	Host Host
@@ -77,7 +75,7 @@ type Node struct {
 	got []vip.Event
 }
 
-// Muted is the configuration of a group about which the host's kernel is mute.
+// Muted returns a Config for addrs with a new Muter, so that the host's kernel does not answer for them.
 func Muted(t *testing.T, h Host, addrs ...netip.Addr) vip.Config {
 	t.Helper()
 	m, err := h.OpenMuter("table", addrs...)
@@ -85,7 +83,7 @@ func Muted(t *testing.T, h Host, addrs ...netip.Addr) vip.Config {
 	return vip.Config{Addrs: addrs, Muter: m}
 }
 
-// Start runs a Claimer on the host until the test ends or Kill. It closes the Muter.
+// Start runs a Claimer on the host until the test ends or Kill is called. At the end of the test it closes cfg.Muter.
 func Start(t *testing.T, h Host, cfg vip.Config) *Node {
 	t.Helper()
 	link, err := h.OpenLink()
@@ -199,8 +197,8 @@ func PointsAt(t *testing.T, from Host, addr netip.Addr, to Host) bool {
 	return slices.Equal(mac, to.Interface().MAC)
 }
 
-// Finds waits until some station answers a host's request for addr, and reports whether the first to do so is the
-// other host.
+// Finds makes the host from resolve addr until it gets an answer. It reports whether that answer is the MAC address of
+// the host to.
 func Finds(t *testing.T, from Host, addr netip.Addr, to Host) bool {
 	t.Helper()
 	var mac net.HardwareAddr

@@ -50,7 +50,7 @@ func (s *Segment) Sent() []Sent {
 	return slices.Clone(s.sent)
 }
 
-// Station plugs in one more station: 10.77.0.n/24 and fd77::n/64, MAC 02:…:n.
+// Station adds a station to the segment. The n-th station has the addresses 10.77.0.n/24 and fd77::n/64, MAC 02:…:n.
 func (s *Segment) Station() *Station {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -86,7 +86,7 @@ type Station struct {
 	cache   map[netip.Addr]neighbour
 	links   []*Link
 	wires   []*Wire
-	refuse  map[netip.Addr]error // what Add returns for these
+	refuse  map[netip.Addr]error // the error that Link.Add returns for each address; see Refuse
 	silent  bool                 // see Unnoticed
 	gone    bool                 // see RemoveInterface
 	ignores bool                 // see IgnoreAnnouncements
@@ -195,8 +195,8 @@ func (s *Station) Refuse(addr netip.Addr, err error) {
 	s.refuse[addr] = err
 }
 
-// Unnoticed lets f change the station without notifying its links. If told is set,
-// they learn afterwards that they have missed events.
+// Unnoticed lets f change the station without notifying its links. If told is set, the links get one EventsMissed
+// afterwards.
 func (s *Station) Unnoticed(told bool, f func()) {
 	set := func(silent bool) {
 		s.seg.mu.Lock()
@@ -270,7 +270,7 @@ func (s *Station) notify(change vip.LinkChange) {
 	}
 }
 
-// request asks the segment for addr in the station's own name.
+// request broadcasts an ARP or NDP request for addr, with the station's own address as the sender.
 func (s *Station) request(addr netip.Addr) {
 	f := vip.Frame{Kind: vip.ARPRequest, Target: addr, Owner: s.ifi.Addr.Addr()}
 	if addr.Is6() {
@@ -279,12 +279,12 @@ func (s *Station) request(addr netip.Addr) {
 	s.broadcast(f)
 }
 
-// broadcast brings a frame of this station to all others.
+// broadcast delivers a frame from this station to all other stations.
 func (s *Station) broadcast(f vip.Frame) {
 	s.send(f, func(*Station) bool { return true })
 }
 
-// reply brings a frame of this station to the one that has the MAC.
+// reply delivers a frame from this station to the station with the given MAC address.
 func (s *Station) reply(to net.HardwareAddr, f vip.Frame) {
 	f.Direct = true
 	s.send(f, func(other *Station) bool { return slices.Equal(other.ifi.MAC, to) })
@@ -309,8 +309,8 @@ func (s *Station) receive(from *Station, f vip.Frame) {
 		w.receive(f)
 	}
 	s.learn(f)
-	// A kernel that has the address and is not muted answers a request, and in IPv4
-	// even another station's announcement of it.
+	// A kernel answers a request for an address that it has, unless it is muted. In IPv4 it also answers another
+	// station's announcement of that address, since an announcement is an ARP request.
 	if !f.Target.IsValid() || !s.has(f.Target) || s.muted(f.Target) {
 		return
 	}
@@ -342,8 +342,8 @@ func (s *Station) learn(f vip.Frame) {
 	}
 }
 
-// linkQueue is how many changes wait for a slow Watch before they become one
-// EventsMissed, as in a netlink socket.
+// linkQueue is how many changes are queued for a slow Watch. On overflow one EventsMissed replaces them, as with a
+// netlink socket.
 const linkQueue = 64
 
 // Link is the fake of vip.Link on one Station.
@@ -657,7 +657,7 @@ func (w *Wire) Ask(ctx context.Context, addr netip.Addr) error {
 	return nil
 }
 
-// AskAs asks one station in the name of a VIP.
+// AskAs sends one station an ARP or NDP request with addr as the sender.
 func (w *Wire) AskAs(ctx context.Context, addr netip.Addr, to vip.Station) error {
 	w.st.seg.mu.Lock()
 	defer w.st.seg.mu.Unlock()
@@ -689,7 +689,7 @@ func (w *Wire) Close() error {
 	return nil
 }
 
-// receive takes a frame. It needs seg.mu.
+// receive passes a frame to the waiting probes and to Heard. The caller holds seg.mu.
 func (w *Wire) receive(f vip.Frame) {
 	if w.closed {
 		return
@@ -722,7 +722,7 @@ type Muter struct {
 	done   chan struct{} // closed with the muter
 }
 
-// muteTable makes a station's kernel silent about addresses, as long as it is there.
+// muteTable simulates an nftables table. While it exists, the station's kernel does not answer for addrs.
 type muteTable struct {
 	addrs []netip.Addr
 	owner *Muter // nil after the owning Muter was closed, as if its process had ended

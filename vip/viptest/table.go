@@ -16,14 +16,14 @@ import (
 	"github.com/tandem-lb/tandem/vip"
 )
 
-// VIPs of the table; every station of a Net must reach them without a router.
+// The VIPs that the tests of Run use. Every station of a Net must reach them without a router.
 var (
 	VIP4 = netip.MustParseAddr("10.77.0.100")
 	VIP6 = netip.MustParseAddr("fd77::100")
 )
 
-// Run tests each behaviour for IPv4 and IPv6, with the behaviours in parallel. The function with must call body with a
-// fresh Net, perhaps in a synctest bubble.
+// Run tests each behaviour for IPv4 and IPv6, with the behaviours in parallel. The argument with is a function that
+// must call body with a fresh Net, perhaps in a synctest bubble.
 func Run(t *testing.T, with func(t *testing.T, body func(t *testing.T, n Net))) {
 	for _, b := range slices.Concat(behaviours, muteBehaviours) {
 		t.Run(b.name, func(t *testing.T) {
@@ -67,7 +67,7 @@ var behaviours = []behaviour{
 	{"Run ends with an error when its link is closed", closedUnder},
 }
 
-// holding configures a lease that outlasts every stall of a busy machine.
+// holding returns a Config for addrs whose lease is so long that it does not expire even if a busy machine stalls.
 func holding(addrs ...netip.Addr) vip.Config {
 	return vip.Config{Addrs: addrs, Lease: longLease}
 }
@@ -223,7 +223,7 @@ func leaseRenewed(t *testing.T, n Net, addr netip.Addr) {
 	if i < 0 {
 		t.Fatal("the address is gone")
 	}
-	// The kernel counts in seconds, rounded down.
+	// The kernel reports the remaining lease in whole seconds, rounded down.
 	if unrenewed := longLease - time.Since(first.Renewed); st.Addrs[i].Lease < unrenewed {
 		t.Errorf("the kernel has %v left, no more than without renewal (%v)", st.Addrs[i].Lease, unrenewed)
 	}
@@ -277,7 +277,7 @@ func probed(t *testing.T, n Net, addr netip.Addr) {
 		t.Errorf("the owner's own Probe: %v, %v; want nobody else", owner, err)
 	}
 	must(t, first.Release(t.Context()))
-	// The owner's last announcement may still wait to be read.
+	// The owner's last announcement may still be unread, and Probe would take it for an answer. So repeat the Probe.
 	Eventually(t, "Probe finds no owner of what was released", func() bool {
 		owner, err := second.Probe(t.Context())
 		must(t, err)
@@ -451,7 +451,8 @@ func answerTo(t *testing.T, from Host, ask func() (net.HardwareAddr, error)) (ma
 	return mac
 }
 
-// isAnswered reports whether the host answers for addr, both to a probe and to a request.
+// isAnswered makes client send a probe and an ordinary request for addr. It reports whether both answers come from the
+// host in the last argument.
 func isAnswered(t *testing.T, client Host, addr netip.Addr, by Host) bool {
 	t.Helper()
 	must(t, client.Forget(addr))
