@@ -35,7 +35,8 @@ func (x *exchange) awaitWorker() {
 // may call it.
 func (e *engine) freeWorker(b *Backend) {
 	if b.workersWanted.Load() > b.inFlight() {
-		return // enough are asked for: only the requests in flight and one check can be waiting for a worker
+		// Only the requests in flight and one check can be waiting, and a worker is being freed for each.
+		return
 	}
 	b.workersWanted.Add(1)
 	for _, w := range e.workers {
@@ -51,7 +52,8 @@ func (e *engine) freeWorker(b *Backend) {
 	}
 }
 
-// takeWorkerWanted reports whether the caller should close its connection to b.
+// takeWorkerWanted claims one of freeWorker's pending requests. If it returns true, the caller must close its
+// connection to b.
 func (b *Backend) takeWorkerWanted() bool {
 	for n := b.workersWanted.Load(); n > 0; n = b.workersWanted.Load() {
 		if b.workersWanted.CompareAndSwap(n, n-1) {

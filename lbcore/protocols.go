@@ -17,7 +17,7 @@ const (
 	MinH2Window     = 65535 // bytes
 	MaxH2Window     = 16 << 20
 	DefaultH2Stream = 256 << 10
-	DefaultH2Window = 8 << 20 // room for 100 requests that wait for a backend, with 64 KiB each
+	DefaultH2Window = 8 << 20 // the default Window: room for 100 waiting requests with 64 KiB each
 )
 
 // HTTP2Config is for HTTP/2 between a frontend of ModeHTTP and its clients. The zero value turns HTTP/2 off.
@@ -30,13 +30,13 @@ type HTTP2Config struct {
 	// MaxStreams bounds the requests in flight on one connection, 1 to MaxH2Streams; 0 means 100. Further
 	// requests are refused in such a way that clients may send them again.
 	MaxStreams int
-	// StreamWindow and Window are how many bytes of request bodies a client may send ahead: of one request, and
-	// of all requests on a connection. MinH2Window to MaxH2Window; 0 means DefaultH2Stream and DefaultH2Window,
-	// which grow while the backend keeps up with a distant client.
+	// StreamWindow and Window are the flow-control windows for request bodies, in bytes: StreamWindow for one request,
+	// and Window for a whole connection. Each may be MinH2Window to MaxH2Window. 0 means DefaultH2Stream or
+	// DefaultH2Window; such a default window grows if the client is distant and the backend reads fast enough.
 	StreamWindow, Window int
 }
 
-// windows returns the sizes before any growth.
+// windows returns the flow-control windows of a stream and of a connection, in bytes, before any growth.
 func (c *HTTP2Config) windows() (stream, conn int) {
 	stream = cmp.Or(c.StreamWindow, DefaultH2Stream)
 	return stream, cmp.Or(c.Window, max(DefaultH2Window, stream))
@@ -67,8 +67,8 @@ func (c *HTTP2Config) check(bad func(string, ...any)) {
 	}
 }
 
-// protocols returns what a frontend speaks over TLS, the preferred protocol first. With ModeTCP only TLSConfig.ALPN
-// can say this; without it, clients may offer any protocol.
+// protocols returns the ALPN names that a frontend offers, the preferred one first. A frontend of ModeTCP offers
+// TLSConfig.ALPN. If that list is empty, it accepts a client whichever protocols the client offers.
 func (c *FrontendConfig) protocols() []string {
 	switch {
 	case c.Mode == ModeTCP:
@@ -132,7 +132,7 @@ type HTTP2Floods struct {
 	Headers uint64 // a header block that did not end
 }
 
-// http2Counts are written by one loop.
+// http2Counts is one loop's part of HTTP2Counters. Only that loop writes it.
 type http2Counts struct {
 	connections, streams, refused, resetsIn, resetsOut, leaves atomic.Uint64
 	protocol, floodResets, floodFrames, floodHeaders           atomic.Uint64
@@ -156,15 +156,15 @@ func (c *HTTP2Counters) add(n *http2Counts) {
 // HTTP3Config makes a frontend of ModeHTTP with TLS speak HTTP/3, too. Limits on streams and windows are those
 // of [HTTP2Config].
 type HTTP3Config struct {
-	// Socket is the descriptor of a bound UDP socket. The Proxy owns it, as it owns Listeners. When a later set
-	// leaves it out, the Proxy closes it with the last connection.
+	// Socket is the descriptor of a bound UDP socket. The Proxy owns it, as it owns Listeners. If a later SetFrontends
+	// leaves the socket out, the Proxy closes it once its last connection has ended.
 	Socket int
 	// Port is where clients are told to find HTTP/3 (Alt-Svc).
 	Port uint16
 	// Node is part of the connection ids, so that packets can be forwarded to the node that has the connection.
 	Node [4]byte
-	// Secret is the same on all nodes that clients may find at an address. With it, a node that does not know a
-	// connection can tell the client so. At least 16 bytes.
+	// Secret must have at least 16 bytes, and be the same on all nodes that may serve one address. It lets a node tell
+	// a client that the client's connection is unknown there (a stateless reset).
 	Secret []byte
 }
 

@@ -27,7 +27,8 @@ type Proxy struct {
 	changes chan struct{}
 	sink    *logSink
 
-	draining atomic.Pointer[[]netip.Addr] // the addresses given to DrainTo; nil: no drain. Loops read it before each response
+	// draining holds the addresses given to DrainTo, or nil if there is no drain. Loops read it before each response.
+	draining atomic.Pointer[[]netip.Addr]
 
 	mu        sync.Mutex // guards the fields below; taken before Pool.mu
 	started   bool
@@ -236,8 +237,8 @@ func (p *Proxy) Pool(name string) *Pool {
 	return p.pools[name]
 }
 
-// Changes receives a value after a backend's state or a set has changed, and after the first bad check of a backend
-// that is up. Several changes may come as one value.
+// Changes returns a channel that signals when a backend's state or the configuration has changed, and when a backend
+// that is up fails its first check. Several changes may be merged into one signal.
 func (p *Proxy) Changes() <-chan struct{} { return p.changes }
 
 func (p *Proxy) notifyChange() {
@@ -247,7 +248,7 @@ func (p *Proxy) notifyChange() {
 // Snapshot returns all states and counters. It does not hold up any request.
 func (p *Proxy) Snapshot() Snapshot { return p.snapshot((*Pool).snapshot) }
 
-// Summary is a Snapshot without PoolSnapshot.Backends. [Pool.Backends] yields these one by one.
+// Summary is like Snapshot, but leaves out PoolSnapshot.Backends. [Pool.Backends] yields the backends one by one.
 func (p *Proxy) Summary() Snapshot { return p.snapshot((*Pool).summary) }
 
 func (p *Proxy) snapshot(of func(*Pool) PoolSnapshot) Snapshot {
@@ -301,8 +302,8 @@ func validateSet[T any](set []T, complete func(T) (T, error), name func(T) strin
 	return out, errors.Join(errs...)
 }
 
-// ConnCounts are the numbers of client connections at about one moment. They include those of frontends that
-// were left out.
+// ConnCounts are the numbers of client connections at about one moment. They include the connections of frontends that
+// SetFrontends has removed.
 type ConnCounts struct {
 	Total int64
 	// InFlight counts the connections with a request under way: from the first byte of its head until the kernel has
@@ -340,8 +341,9 @@ func (p *Proxy) Resume() {
 	p.engine.adjustKeepalives()
 }
 
-// ProbeClients gives the TCP connections to these addresses the keepalive of a drain, for the next 45 s. Call it when
-// their clients may have moved to another host, so that dead connections do not hold their backends for long.
+// ProbeClients probes the TCP clients of these addresses for the next 45 s, with the short keepalive that [Proxy.Drain]
+// uses. Call it when the clients may have moved to another host, so that dead connections do not hold their backends
+// for long.
 func (p *Proxy) ProbeClients(addrs ...netip.Addr) { p.engine.probeClients(addrs, drainProbes) }
 
 // PingClients sends the silent TCP clients of these addresses one or two keepalive probes, within the next 3 s. A
@@ -362,8 +364,9 @@ const (
 // the addresses leave this host, since the clients cannot be told afterwards.
 func (p *Proxy) CloseHTTP3(addrs ...netip.Addr) { p.engine.closeHTTP3Clients(addrs) }
 
-// Connections counts the client connections. It does not hold up any request. Where the client speaks first, as in HTTP,
-// the kernel keeps a silent new connection for a few seconds, during which it does not count.
+// Connections counts the client connections. It does not hold up any request. In protocols where the client speaks
+// first, such as HTTP, a new connection that has sent nothing stays in the kernel for a few seconds, and is not counted
+// during that time.
 func (p *Proxy) Connections() ConnCounts { return p.engine.connections() }
 
 // UncheckedBackend names a backend whose first check is not done, as POOL/ID. It returns "" if there is none. It costs
@@ -412,10 +415,10 @@ func (p *Pool) drainingRequests() (n int64) {
 	return n
 }
 
-// StopAccepting leaves new connections in the listeners' queues, and the listeners open. It is for when another
-// process has the same sockets and takes over. If a later SetFrontends leaves listeners out, they are then
-// closed without serving their queues. StopAccepting takes effect soon after it returns. Until then both
-// processes may accept, and nothing is lost.
+// StopAccepting makes the proxy stop accepting connections, but keeps its listeners open. Call it when another process
+// shares the listening sockets and takes over. If a later SetFrontends removes a listener, the proxy closes it without
+// serving the connections in its queue. StopAccepting takes effect soon after it returns. Until then both processes may
+// accept, and nothing is lost.
 func (p *Proxy) StopAccepting() { p.engine.setAccepting(false) }
 
 // StartAccepting undoes StopAccepting.

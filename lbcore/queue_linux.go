@@ -22,9 +22,9 @@ type queueKey struct {
 	deferred bool
 }
 
-// maxOvertakes is how many requests in a row may overtake the deferred requests, so that these are sent even if the
-// pool is always busy. The count restarts whenever a client gives up, since an overloaded pool needs all its capacity
-// to catch up.
+// maxOvertakes is how many normal requests in a row may get a backend ahead of the deferred requests (see queueKey).
+// Without this limit, a pool that is always busy would never get the deferred ones. The count restarts whenever a
+// client gives up, since an overloaded pool needs all its capacity to catch up.
 const maxOvertakes = 16
 
 // maxOvertime is how much longer than QueueTimeout a deferred request may wait; see queue.deadline.
@@ -51,7 +51,7 @@ func (x *exchange) enqueue() {
 	n.queued.Add(1)
 	n.waiting.Add(1)
 	x.joinQueue(queueKey{pool: p}, x.w.Now()+x.pool.cfg.QueueTimeout)
-	p.wakeQueues() // a place may have become free since the last pick
+	p.wakeQueues() // a backend may have got room since this request found all of them full
 }
 
 // deferInQueue moves a queued request to the deferred queue if its client has given up. A PUT or DELETE keeps its
@@ -130,9 +130,9 @@ func (x *exchange) unlinkFromQueue() {
 	}
 }
 
-// maxSkipped bounds how many requests serve skips to find others that can go on. A request is skipped if it can use
-// only certain backends, and these are full: its own backend (sticky, or a strict hash), or the backends on which it
-// was not tried yet.
+// maxSkipped bounds how many queued requests one call of serve may skip. serve skips a request that is restricted to
+// some backends, all of which are full. A sticky cookie or a strict hash restricts a request to one backend, and a
+// retry is restricted to the backends that it has not tried.
 const maxSkipped = 256
 
 // serve sends waiting requests as long as there is room for them.
@@ -158,13 +158,14 @@ func (q *queue) serve() {
 	}
 }
 
-// hasTurn reports whether x, a request in this queue, may take a free place now. A deferred request may do so only if
-// no normal request waits, if it has been overtaken often enough, or if deferred requests use up too many connections.
+// hasTurn reports whether x, a request in this queue, may get a backend now. A normal request always may. A deferred
+// request may in three cases: no normal request waits, maxOvertakes requests have gone ahead of the deferred ones, or
+// deferred requests hold too many connections (see crowds).
 func (q *queue) hasTurn(x *exchange) bool {
 	return !q.deferred || q.pool.onlyDeferredWait() || q.pool.overtakes.Load() >= maxOvertakes || q.crowds(x.c)
 }
 
-// countTurn is called when a request of this queue has taken a place.
+// countTurn records that a request of this queue has got a backend, for use by hasTurn and deadline.
 func (q *queue) countTurn() {
 	q.pool.turnAt.Store(int64(q.w.Now()))
 	if q.deferred {
@@ -174,10 +175,10 @@ func (q *queue) countTurn() {
 	}
 }
 
-// deadline returns when the first request in the queue times out. A deferred request must not be lost because it has
-// let others go first, so its QueueTimeout counts from the last time that any queued request got a backend. That
-// extension applies only while the deferred queue is at most half full and connections are not scarce (see crowds),
-// because abandoned requests would otherwise be in the way of the others.
+// deadline returns when the first request in the queue times out. A deferred request must not time out just because it
+// has let others go first. So its QueueTimeout restarts whenever any queued request gets a backend, which adds at most
+// maxOvertime in total. There is no such extension if the deferred queue is more than half full, or if connections are
+// scarce (see crowds): deferred requests would then be in the way of the others.
 func (q *queue) deadline() time.Duration {
 	until, cfg := q.first.queued.until, q.first.pool.cfg
 	if !q.deferred || q.pool.deferred.Load() > int64(*cfg.Queue/2) || q.crowds(q.first.c) {
@@ -186,8 +187,8 @@ func (q *queue) deadline() time.Duration {
 	return min(max(until, time.Duration(q.pool.turnAt.Load())+cfg.QueueTimeout), until+maxOvertime)
 }
 
-// crowds reports whether deferred requests, which keep their client connections open, are crowding out new clients.
-// That is so if they may hold more connections than are still free under any connection limit that applies to c.
+// crowds reports whether deferred requests, which keep their client connections open, are crowding out new clients. For
+// each connection limit that applies to c, it checks whether they may hold more connections than are still free.
 func (q *queue) crowds(c *client) bool {
 	deferred, cfg, w := q.pool.deferred.Load(), &c.f.view.Load().cfg, c.w
 	tight := func(open int64, limit int) bool { return limit > 0 && min(deferred, open) > int64(limit)-open }

@@ -21,9 +21,9 @@ type readAhead struct {
 
 	live  bool // the data may be a live stream: a tunnel, or a response for which treatsAsLive is true
 	burst budget.Burst
-	lags  bool // the relay is in worker.lagging
+	lags  bool // the client has fallen behind, so the relay is in worker.lagging
 
-	// The state at the last call of endTurn:
+	// The following fields record the state at the last call of readAhead.endTurn.
 	moved   uint64
 	waiting bool // data was waiting for the receiver
 	busy    bool // the relay is counted in engine.busyRelays
@@ -71,7 +71,7 @@ func (r *relay) readLimit(w *worker, moved uint64, sender, receiver int) int {
 	return r.pace.Ahead(t.Share)
 }
 
-// limitUnsent sets how much may wait in the receiver's socket.
+// limitUnsent limits how many unsent bytes the kernel may hold in the receiver's socket.
 func (r *readAhead) limitUnsent(w *worker, receiver int) {
 	limit := r.pace.Ahead(w.engine.readAheadShare())
 	if r.lags {
@@ -83,7 +83,7 @@ func (r *readAhead) limitUnsent(w *worker, receiver int) {
 // readBuffer returns the loop's buffer for a read of at most limit bytes.
 func (w *worker) readBuffer(limit int) []byte { return w.rbuf[:min(limit, readSize)] }
 
-// endTurn is called when the exchange has done all that it can for now.
+// endTurn updates the read-ahead state of both directions. It is called when the exchange has to wait for an event.
 func (x *exchange) endTurn() {
 	x.toClient.endTurn(x.w, x.rec.out, x.clientPending())
 	if x.up != nil {
@@ -92,9 +92,9 @@ func (x *exchange) endTurn() {
 	x.toBackend.endTurn(x.w, x.rec.in, x.up != nil && x.upstreamPending())
 }
 
-// treatsAsLive reports whether the response is handled as a live stream, which gets a spool only for bursts. Audio or
-// video may also be a download. It counts as live only if the client has a socket of its own, where the data can wait
-// instead of in a spool.
+// treatsAsLive reports whether the response is handled as a live stream rather than a download. A live stream gets
+// extra buffer space (readAhead.spool) only for bursts. Audio and video may be either kind. They count as live only if
+// the client has a socket of its own, since the data can then wait in that socket instead.
 func (x *exchange) treatsAsLive() bool {
 	l := x.resp.Liveness()
 	return l == http1.Live || l == http1.MayBeLive && x.c.ownSocket() != noSocket
@@ -114,9 +114,9 @@ func (x *exchange) spoolResponse() {
 	case !r.live && r.spool == 0:
 		r.growSpool(x.w, sender, cmp.Or(r.body.Rest(), budget.UnknownRest))
 	}
-	// Endless streams may have used up all the room for spools. A download without a spool then gets a larger buffer in
-	// the client's socket, but only near its end. Earlier, that buffer would not free the app any sooner, and would
-	// make the app wait longer between its writes.
+	// Endless streams may have used up the memory for spools. A download that got no spool is then buffered in the
+	// client's socket instead, but only near the end of its body. Doing so earlier would not free the app any sooner,
+	// and would make the app wait longer between its writes.
 	foundNoRoom := r.spool == 0 && r.body.Rest() <= budget.UnknownRest
 	if client := x.c.ownSocket(); (r.live || foundNoRoom) && !r.lags && !r.hasWholeSpool(x.w) && client != noSocket {
 		x.w.lagging.add(x.w, &r.readAhead, client)
@@ -124,15 +124,16 @@ func (x *exchange) spoolResponse() {
 	}
 }
 
-// hasWholeSpool reports whether the relay has the largest possible spool. Such a relay does not count as lagging, which
-// leaves more of budget.Budget.LagRoom to the others.
+// hasWholeSpool reports whether r.spool has reached its maximum. Such a relay gets no extra buffer in the client's
+// socket, which leaves more of that memory (budget.Budget.LagRoom) to other relays.
 func (r *readAhead) hasWholeSpool(w *worker) bool {
 	b, _ := w.engine.spoolBudget()
 	return int64(r.spool) >= b.LargestSpool()
 }
 
-// growSpool enlarges the spool for the rest bytes that are still expected, if the budget allows. The relay must be
-// busy, since engine.spooled counts only the spools of busy relays.
+// growSpool enlarges r.spool, and with it the receive buffer of the socket sender, if the memory budget allows. rest is
+// how many more bytes are expected. Call it only while r.busy is true, since engine.spooled sums the spools of busy
+// relays only.
 func (r *readAhead) growSpool(w *worker, sender int, rest int64) {
 	spool := w.engine.spool(rest, r.spool)
 	if spool <= r.spool {

@@ -116,7 +116,7 @@ func (r *relay) transform(part []byte, last, flush bool) []byte {
 // There is one read buffer for each loop. A connection owns buffers only while something waits in them.
 const (
 	readSize    = 64 << 10
-	firstRead   = 16 << 10 // limits a response's first read, since bytes read with the head cannot be spliced
+	firstRead   = 16 << 10 // limits the read of a response's head, since body bytes read with it cannot be spliced
 	smallBuffer = 4 << 10
 	bigBuffer   = readSize + 8<<10 // one read, plus the fields and chunk lines that we add
 )
@@ -128,7 +128,7 @@ var (
 	keptBuffers = [len(bufferSizes)]int{256, 64, 64, 32, 64}
 )
 
-// get returns an empty buffer for at least n bytes, n ≤ bigBuffer.
+// get returns an empty buffer with room for at least n bytes. n must not exceed bigBuffer.
 func (w *worker) get(n int) []byte {
 	i := 0
 	for bufferSizes[i] < min(n, bigBuffer) {
@@ -161,8 +161,9 @@ func (w *worker) grow(b []byte, n int) []byte {
 	return c
 }
 
-// growOut makes room in the output of an HTTP/2 connection for as much of n bytes as a stream may write now. If the
-// buffer grew in small steps, large bodies would cause several times as much garbage.
+// growOut grows out, the output buffer of an HTTP/2 connection, before a stream writes n bytes. It adds room only for
+// the part that fits within h2MaxOut, and a little more. Growing in small steps instead would cause several times as
+// much garbage for large bodies.
 func (w *worker) growOut(out []byte, n int) []byte {
 	return w.grow(out, min(n, max(0, h2MaxOut-len(out)))+smallBuffer/4)
 }

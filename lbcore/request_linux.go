@@ -38,7 +38,8 @@ func (x *exchange) begin(buf []byte, n int) {
 	x.runFilters(buf, n)
 }
 
-// setView makes v apply to the exchange. v's own pool, headers and filters count until a rule changes that.
+// setView gives the exchange the frontend configuration v. The request uses the frontend's default pool, response
+// headers and filters, unless a rule replaces them later.
 func (x *exchange) setView(v *frontendView) {
 	x.view, x.targetPool, x.responseEdits, x.filters = v, v.pool, v.responseEdits, &v.filters
 }
@@ -144,7 +145,8 @@ func (x *exchange) appendHead(dst []byte, changes *http1.Fields) []byte {
 	}
 	f.HostField = fwd.hostField
 	if f.Trusted && len(fwd.trustedField) > 0 {
-		client = x.source // backends read the last address in X-Forwarded-For, not the TrustedHeader
+		// Backends read the last address in X-Forwarded-For, not the TrustedHeader, so the real client must go there.
+		client = x.source
 	}
 	if fwd.xForwarded {
 		f.Client, f.Port, f.Proto = client.AppendTo(addr[:0]), x.clientPort(), x.scheme()
@@ -158,8 +160,8 @@ func (x *exchange) appendHead(dst []byte, changes *http1.Fields) []byte {
 	return http1.AppendRequest(dst, &x.req, &f)
 }
 
-// host returns the Host for the backend if an HTTP/1.0 client has sent none: the address that the client has
-// connected to.
+// host returns a Host header for an HTTP/1.0 request that has none: the address to which the client has connected. It
+// returns nil if the request has a Host.
 func (x *exchange) host() []byte {
 	if len(x.req.Host) > 0 {
 		return nil
@@ -167,7 +169,7 @@ func (x *exchange) host() []byte {
 	return loop.LocalAddr(int(x.c.fd)).AppendTo(nil)
 }
 
-// savePipelined stores the beginning of the next request. rest may lie in x.in.
+// savePipelined stores the beginning of the next request. rest may point into x.in.
 func (x *exchange) savePipelined(rest []byte) {
 	switch {
 	case len(rest) == 0:

@@ -25,8 +25,8 @@ func (x *exchange) sendError(status int) {
 	x.sendLocalReply()
 }
 
-// sendFilterReply sends the reply of a filter. in has the bytes that came after the request's head; those of its body are
-// dropped. x.req must not be used afterwards.
+// sendFilterReply sends the response that a filter has made. in has the bytes that came after the request's head. Any
+// part of the request's body in it is dropped. x.req must not be used afterwards.
 func (x *exchange) sendFilterReply(in []byte) {
 	x.prepareEarlyCORS()
 	_, rest, err := x.toBackend.frame(x.w.wbuf[:0], in, false)
@@ -47,7 +47,8 @@ func (x *exchange) sendLocalReply() {
 		x.refuseRaw()
 		return
 	}
-	x.keepAlive = x.minor > 0 && x.toBackend.done && x.mayKeepAlive() // for HTTP/1.0, see http1.LocalReply.CloseConn
+	// A local reply never announces keep-alive, so an HTTP/1.0 connection must be closed after it.
+	x.keepAlive = x.minor > 0 && x.toBackend.done && x.mayKeepAlive()
 	x.responseStarted, x.toClient.done = true, true
 	x.rec.status = a.Status
 	x.rec.setTermination(byLocalReply, inRequest, "") // unless another reason was recorded before
@@ -107,7 +108,7 @@ func (x *exchange) readResponse() bool {
 		x.upstreamClosed(errno)
 		return true
 	case len(x.partialHead) > 0:
-		u.lastActivity = last // a head that comes byte by byte gets no more time than any other
+		u.lastActivity = last // further parts of a head do not restart the timeout
 	}
 	x.gotResponseByte = true
 	data := buf[:n]
@@ -153,7 +154,7 @@ func (x *exchange) forwardResponse(data []byte) {
 	}
 	out, data, err := x.toClient.frame(out, data, x.up.readable)
 	if len(data) > 0 {
-		x.up.noReuse = true // these bytes answer no request
+		x.up.noReuse = true // the backend has sent bytes beyond the end of its response
 	}
 	if s := x.c.via.stream; s != nil {
 		x.toClient.passEnd(s.s)
@@ -223,7 +224,7 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 	x.pool.slots[x.w.slot].responses[class].Add(1)
 	if final {
 		x.responseStarted = true
-		if !x.toBackend.pending() { // the request is never sent again
+		if !x.toBackend.pending() { // once a final response has begun, there is no retry, so the request can be freed
 			x.replayable = false
 			x.toBackend.free(x.w)
 		}

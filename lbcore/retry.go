@@ -23,8 +23,8 @@ type retryState struct {
 type backendFacts struct {
 	gone       bool // the backend is down, is in maintenance, or has left its pool
 	overdue    bool // the backend's outage has lasted longer than a short restart (PoolConfig.RestartWait)
-	mayReturn  bool // the backend has an outage, but its time to restart has not run out yet
-	othersLeft bool // the pool has another backend in use that may serve
+	mayReturn  bool // the backend has an outage, but may still be restarting
+	othersLeft bool // the pool has another available backend that is not suspect
 }
 
 // retryDecision lists what a request may do after a failure. The fields from stay to pause are choices in order of
@@ -37,7 +37,7 @@ type retryDecision struct {
 	wait    bool          // keep waiting for the current attempt
 	pause   time.Duration // pause for this long, and then make a new attempt
 
-	free   bool // the retry is not charged to the retry budget; a backup or a pause never is
+	free   bool // the retry is exempt from the retry budget, as are all backups and pauses
 	status int  // the client's response if no choice is possible
 }
 
@@ -58,15 +58,16 @@ func decideRetry(f failure, r *retryState, b backendFacts, cfg *PoolConfig) retr
 	}
 
 	// A healthy backend may close a kept connection at any time, or lose a SYN. After such a failure, a pinned request
-	// stays with its backend, except for its last retry. With a strict hash, the request never leaves its backend.
+	// (one whose session is on this backend) retries there, and only its last retry goes elsewhere. With a strict hash,
+	// the request never goes to another backend.
 	retriesLeft, bound := r.retriesLeft(cfg), f.pinned && cfg.Hash.Strict
 	d.another = retriesLeft > 0
 	d.same = d.another && f.kind == connClosed && f.reused
 	d.stay = f.pinned && (retriesLeft > 1 || bound && d.another) && (d.same || f.kind == connectTimeout)
 
-	// The retry budget protects overloaded backends, so two kinds of retry are exempt. One follows a closed kept
-	// connection, which is no sign of overload. The other is that of a request that has waited for its backend: such
-	// requests all leave the backend at once, and would use up the budget.
+	// The retry budget protects overloaded backends, and two kinds of retry are exempt from it. A retry after a kept
+	// connection was closed is exempt, since that is no sign of overload. So is the retry of a request that has waited
+	// for a silent or restarting backend: such requests all give up on it together, and would use up the budget.
 	waited := f.kind.isSilence(f.err) && (f.pinned || b.gone) || f.refused() && (f.pinned || r.pausedFor > 0)
 	d.free = waited || d.same && !f.streamReset
 
@@ -78,16 +79,17 @@ func decideRetry(f failure, r *retryState, b backendFacts, cfg *PoolConfig) retr
 		return d
 	}
 
-	// The backend seems to be restarting. While the restart is short, pinned clients do not move and backups are not
-	// used. After that, a request pauses only if no other backend can serve it. A TCP session, or a request to a pool
-	// with CloseOnDown, never goes to a backup here: its session would outlast the restart, and a database would then
-	// have two writers.
+	// The backend seems to be restarting. At first (short), pinned requests wait for it, and backups are not used.
+	// Later, a request pauses only if no other backend can serve it. TCP sessions, and requests to a pool with
+	// CloseOnDown, never go to a backup here. Their connection to the backup would outlast the restart, and a database
+	// would then have two writers.
 	short := !b.overdue && !f.hurried && r.pausedFor < cfg.restartWait()
 	d.another = d.another && !(short && f.pinned) && !bound
 	keepsWriter := f.tcp || cfg.CloseOnDown
 	d.backup = !short && !keepsWriter && !b.othersLeft && !bound
 	d.pause = cfg.pauseAfter(r.pausedFor, b.mayReturn)
-	// The request may be repeated only once, so the pause must last until the stopping app has closed its port.
+	// The stopping app has reset the connection, and may do so again until it has closed its port. The request may be
+	// repeated only once, so the pause must be long enough for that port to close.
 	if d.pause > 0 && f.unread() {
 		d.pause = max(d.pause, maxRestartPause)
 	}
@@ -97,7 +99,7 @@ func decideRetry(f failure, r *retryState, b backendFacts, cfg *PoolConfig) retr
 // Without PoolConfig.RetryDelay, the pauses of a request grow from minRestartPause to maxRestartPause.
 const minRestartPause, maxRestartPause = 50 * time.Millisecond, 500 * time.Millisecond
 
-// restartWait returns how long a short restart takes at most.
+// restartWait returns how long a request waits for a restarting backend before the restart no longer counts as short.
 func (c *PoolConfig) restartWait() time.Duration {
 	if c.timesOutages() {
 		return c.RestartWait
@@ -124,8 +126,9 @@ func (c *PoolConfig) pauseAfter(paused time.Duration, awaited bool) time.Duratio
 	return cmp.Or(c.RetryDelay, min(max(paused, minRestartPause), maxRestartPause))
 }
 
-// isAbandoned reports whether a request that has waited for a restart must not be sent any more, since its client may
-// have sent it anew. closedAfter is when the client closed its side, counted from the request.
+// isAbandoned reports whether to drop a request that has waited for a restart. It is dropped if it is not repeatable
+// and its client has given up, since that client may have sent it again. closedAfter is the time from the request until
+// the client closed its side.
 func isAbandoned(repeatable bool, closedAfter time.Duration) bool {
 	return !repeatable && gaveUp(closedAfter)
 }
@@ -136,14 +139,15 @@ func gaveUp(closedAfter time.Duration) bool { return closedAfter >= 100*time.Mil
 
 // nextStep is what a request does after a failure. If only status is set, its client gets that error.
 type nextStep struct {
-	pickResult               // the backend for the next attempt, or full if the request must queue
-	same       bool          // the next attempt takes over the failed attempt's place within the backend's maxconn
+	pickResult               // the backend for the next attempt; if full is set, the request must queue
+	same       bool          // the backend stays the same, so the request keeps its place in that backend's MaxConn
 	wait       bool          // keep waiting for the current attempt
 	pause      time.Duration // pause for this long, and then call pickAfterPause
 	status     int
 }
 
-// afterFailure takes the first possible choice of decideRetry, after an attempt on b has failed.
+// afterFailure returns the request's next step after an attempt on b has failed. Of the choices that decideRetry
+// allows, it takes the first one that is possible.
 func (r *retryState) afterFailure(v *poolView, b *Backend, f failure) nextStep {
 	d := decideRetry(f, r, v.factsOf(b), v.cfg)
 	next := nextStep{status: d.status}
@@ -155,7 +159,7 @@ func (r *retryState) afterFailure(v *poolView, b *Backend, f failure) nextStep {
 		next.pickResult = v.pickFirst(v.spares, append(r.tried, b))
 	}
 	if f.hedged || f.kind == unacked && !b.gone() {
-		next.full = false // an attempt is still running: wait for it, not for a free place
+		next.full = false // an attempt is still running, so wait for that attempt rather than queue
 	}
 	if next.none() && d.wait {
 		return nextStep{wait: true}
@@ -210,7 +214,7 @@ func (r *retryState) pickForRetry(v *poolView, failed *Backend, d retryDecision,
 	case !d.wait: // the last resort is a backend that was only too slow, for this request or for others
 		bad := slices.DeleteFunc(slices.Clone(r.tried), func(b *Backend) bool { return b == r.slow })
 		got = v.pickFirst(slices.Concat(v.avail, v.avoided), append(bad, failed))
-		got.full = false // the queue does not wait for such a backend
+		got.full = false // a request does not queue for a last-resort backend
 	case !r.resent:
 		// The other backends were only slow, and may have recovered, whereas the failed backend is probably lost.
 		return r.pickWithout(v, []*Backend{failed})
@@ -222,9 +226,9 @@ func (r *retryState) pickWithout(v *poolView, backends []*Backend) pickResult {
 	return v.pick(pickRequest{slot: r.slot, key: r.key, tried: backends, scratch: r.scratch})
 }
 
-// pickAfterPause picks among all backends, including those already tried. An app that restarts is back before its
-// checks say so. So if no backend is up, the one that failed last is tried again, unless the pool has CloseOnDown,
-// whose clients must never be connected to a backend that is down.
+// pickAfterPause picks a backend after a pause, among all backends, including those already tried. If none is up, it
+// picks the backend that failed last, since a restarted app is back before its checks say so. It does not do that in a
+// pool with CloseOnDown, whose clients must never be connected to a backend that is down.
 func (r *retryState) pickAfterPause(v *poolView, pause time.Duration) pickResult {
 	r.pausedFor += pause
 	r.toBackup = false
@@ -287,7 +291,8 @@ func (f failure) refused() bool {
 	return f.kind == connectFailed && (isRefusal(f.err) || errors.Is(f.err, syscall.ECONNRESET) || errors.Is(f.err, io.EOF))
 }
 
-// unread reports whether a new connection was reset, as are those in the listen queue of an app that stops.
+// unread reports whether a new connection was reset before any response. That happens to the connections that are still
+// in the listen queue when an app stops.
 func (f failure) unread() bool {
 	return f.kind == connClosed && !f.reused && errors.Is(f.err, syscall.ECONNRESET)
 }
@@ -295,7 +300,7 @@ func (f failure) unread() bool {
 type failureKind uint8
 
 const (
-	connectFailed  failureKind = iota + 1 // refused, unreachable
+	connectFailed  failureKind = iota + 1 // the connection could not be made, e.g. it was refused
 	connectTimeout                        // no response to the handshake
 	connClosed                            // connection ended before any byte of a response
 	declaredDown                          // health checks declared the backend down while the attempt waited for it
@@ -304,7 +309,7 @@ const (
 	unacked                               // the backend's TCP did not acknowledge the request in time
 )
 
-// isSilence reports whether a failure of this kind, with this error, says only that no answer has come.
+// isSilence reports whether the attempt failed only because the backend stayed silent.
 func (k failureKind) isSilence(err error) bool {
 	switch k {
 	case connectTimeout, declaredDown, serverTimeout, unacked:
@@ -373,9 +378,10 @@ func (v *poolView) factsOf(b *Backend) backendFacts {
 	return f
 }
 
-// awaitedUntil computes poolView.awaitedUntil for next, the view that replaces old. old is nil for a new pool. Requests
-// wait for a backend in two cases: before the first Set, and after the last backend has drained or left, which happens
-// when an app restarts together with its agent. p.mu is held.
+// awaitedUntil returns the time until which a request that finds no backend waits for one, or 0 if it does not wait.
+// next is the pool's new view, and old is the previous one, or nil for a new pool. Requests wait in two cases. One is
+// before the first Set. The other is after the last backend has drained or left, which happens when an app restarts
+// together with its agent. p.mu is held.
 func (p *Pool) awaitedUntil(old, next *poolView) time.Duration {
 	stays := func(b *Backend) bool { return !b.drain.Load() }
 	wait := p.cfg.restartWait()

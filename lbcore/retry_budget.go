@@ -7,7 +7,7 @@ import "time"
 // fields have no defaults, so an empty budget allows no retry.
 type RetryBudget struct {
 	Percent   int // 0 to 100
-	PerSecond int // so that a pool with little to do may retry, too; 0 to 10,000
+	PerSecond int // 0 to 10,000; lets a pool with few requests retry, too
 }
 
 func (b *RetryBudget) check(bad func(string, ...any)) {

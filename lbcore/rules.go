@@ -26,7 +26,7 @@ type ruleAction struct {
 	index         int // the rule's position in ruleset.table
 	filters       filterChain
 	pool          *Pool         // nil: the rule names none, or there is no such pool
-	splitPools    []*Pool       // one for each of Split; nil where there is no such pool
+	splitPools    []*Pool       // the pool for each entry of Rule.Split; nil where that pool does not exist
 	requestEdits  *http1.Fields // changes to the headers of requests
 	responseEdits *http1.Fields // changes to the headers of responses, including the frontend's changes
 	host          []byte        // the Host header for backends; empty: the client's Host is kept
@@ -42,7 +42,7 @@ type ruleCount []ruleSlot
 // ruleSlot is one loop's part of a ruleCount.
 type ruleSlot struct {
 	requests, limited atomic.Uint64
-	_                 [48]byte // keeps the next slot, of another core, out of the cache line
+	_                 [48]byte // padding, so that the slots of two loops do not share a cache line
 }
 
 // RuleSnapshot has the counters of one rule.
@@ -52,7 +52,8 @@ type RuleSnapshot struct {
 	Limited  uint64 // the part of Requests that exceeded the rule's rate limit
 }
 
-// effectiveRules returns the rules as they apply before any sign-in service has answered.
+// effectiveRules returns the rules to match requests against. Matching happens before any sign-in service has answered,
+// so rules that depend on the headers of such a service are made to fail closed.
 func (c *FrontendConfig) effectiveRules() []route.Rule {
 	return route.FailClosed(c.Rules, c.Filters)
 }

@@ -41,8 +41,9 @@ func (p *Pool) find(s server) server {
 	return found
 }
 
-// Succeed makes p stand for old, which is about to be removed, as when a pool is renamed. The selected backend stays, and
-// CloseOnDown applies to the connections of old as if they were p's. Call it after Set, and before a frontend uses p.
+// Succeed makes p the successor of old, a pool that is about to be removed, as when a pool is renamed. p takes over
+// old's selected backend, and p's CloseOnDown also closes the connections to old's backends. Call it after Set, and
+// before a frontend uses p.
 func (p *Pool) Succeed(old *Pool) {
 	old.mu.Lock()
 	present, peers, backends := old.present, old.peers, slices.Concat(old.backends, old.lingering)

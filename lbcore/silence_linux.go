@@ -9,9 +9,9 @@ import (
 // This file has what requests do while their backend does not answer. health.go explains the policy, and defines the
 // times.
 
-// pinnedTo is sticksTo with a time limit: a request waits for a backend without health checks only until the connect
-// timeout, since no check would end the wait. With a strict hash the request stays pinned, and its wait ends with an
-// error.
+// pinnedTo reports whether the request must keep waiting for b, because its session is there (see sticksTo). If b has
+// no health checks, nothing would declare it down, so the request is pinned only until the connect timeout. With a
+// strict hash it stays pinned even then, and fails rather than move.
 func (x *exchange) pinnedTo(b *Backend) bool {
 	expired := b.unchecked.Load() && !x.pool.cfg.Hash.Strict && x.w.Now()-x.since >= x.pool.cfg.Timeouts.Connect
 	return !expired && x.sticksTo(b, x.pool.cfg)
@@ -105,7 +105,8 @@ func (x *exchange) awaitLostBackend(unanswered int) {
 	}
 }
 
-// backendSuspect hedges the connection attempts to b.
+// backendSuspect is called when b has become suspect. Each request that is still connecting to b also tries another
+// backend: see hedge.
 func (w *worker) backendSuspect(b *Backend) {
 	w.eachWaiting(b, func(u *upstream) {
 		if u.connecting && u.x.up == u {

@@ -11,8 +11,9 @@ import (
 //
 // A source is an IPv4 address, or a network of IPv6 addresses. The source of a request is the client's address as a
 // proxy in FrontendConfig.Trusted reports it. Without such a report, it is the address in the PROXY header, if the
-// frontend requires that header. Otherwise it is the address of the connection. A trusted proxy's connection stands for
-// many clients, which only its requests name. So such a connection is not counted, and only ConnectFrom can refuse it.
+// frontend requires that header. Otherwise it is the address of the connection. A trusted proxy sends the requests of
+// many clients on one connection. So that connection itself counts towards no source, and only ConnectFrom can refuse
+// it.
 //
 // A refused HTTP request is answered with 403 or 429. A connection that begins with TLS is reset before the
 // handshake, and so is one of ModeTCP.
@@ -29,16 +30,17 @@ type SourceLimits struct {
 	MaxConn int
 	// Prefix6 is how many leading bits of an IPv6 address make a source, 32 to 128; 0 means 64.
 	Prefix6 int
-	// Remembered is how many sources are remembered, for Rate and the rates of rules together: 1024 to 4194304, at 32
-	// bytes each; 0 means 65536. If there are more sources, those with the fewest requests are forgotten.
+	// Remembered is the size of the table of sources that Rate and the rules' rate limits share. It may be 1024 to
+	// 4194304 entries, of 32 bytes each; 0 means 65536. When the table is full, the sources with the fewest requests
+	// are forgotten.
 	Remembered int
 	// ConnectFrom are the networks from which connections may come, at most route.MaxNetworks; empty: all. Unlike
 	// Allow, it is compared with the address of the connection itself, whichever client a proxy names.
 	ConnectFrom []netip.Prefix
 }
 
-// MaxNetworks is the number of networks that every version of this package accepts in SourceLimits.Allow and Deny. This
-// version accepts up to [route.MaxNetworks].
+// MaxNetworks is a length of SourceLimits.Allow and Deny that callers can rely on in every version of this package. The
+// actual limit, [route.MaxNetworks], may be higher.
 const MaxNetworks = 1000
 
 func (c *FrontendConfig) checkSources(bad func(string, ...any)) {

@@ -21,21 +21,22 @@ import (
 type StickyConfig struct {
 	// Cookie is the cookie's name. It may have letters, digits, "-", "_" and "." only.
 	Cookie string
-	// Secrets make the MACs, with at least 16 bytes each. The first one is for new cookies, and all are
-	// accepted.
+	// Secrets are the keys for the MAC, of at least 16 bytes each. The first key signs new cookies. A cookie that was
+	// signed with any of the keys is accepted.
 	Secrets [][]byte
 	// MaxAge is how long a browser keeps the cookie, in whole seconds, up to a year. 0 means until the browser
 	// is closed.
 	MaxAge time.Duration
-	// SameSite is "Lax", "Strict", "None", or "Unset" (the default) for a cookie without this attribute. With "Lax" and
-	// "Strict", a user whom a sign-in service sends back by POST loses the backend.
+	// SameSite is "Lax", "Strict", "None", or "Unset" (the default) for a cookie without this attribute. With "Lax" or
+	// "Strict", browsers omit the cookie when a sign-in service sends the user back by POST, so that user may get
+	// another backend.
 	SameSite string
 	// Secure says when the cookie has the Secure attribute: "tls" (the default) on connections with TLS, "always" or
 	// "never".
 	Secure string
 	// Domain is the domain to whose hosts a browser sends the cookie. Empty means the host that set it.
 	Domain string
-	// Scripts lets the scripts of a page read the cookie: it is not HttpOnly.
+	// Scripts omits the HttpOnly attribute, so that the scripts of a page can read the cookie.
 	Scripts bool
 }
 
@@ -206,8 +207,8 @@ func (v *stickyView) has(b *Backend) bool {
 	return t != nil && v.byToken[t.tokens[0]] == b
 }
 
-// find looks for the backend in the value of a Cookie field. present reports whether the field has our cookie at
-// all.
+// find returns the backend that the sticky cookie names, or nil. value is the value of a Cookie header. present reports
+// whether that header has the sticky cookie at all.
 func (v *stickyView) find(value []byte) (b *Backend, present bool) {
 	for token := range v.tokensIn(value) {
 		present = true
@@ -243,5 +244,5 @@ func (v *stickyView) tokensIn(value []byte) iter.Seq[[]byte] {
 	}
 }
 
-// stickyCounts are written by one loop.
+// stickyCounts counts the outcomes of sticky routing on one loop. Only that loop writes it.
 type stickyCounts struct{ kept, lost, absent atomic.Uint64 }

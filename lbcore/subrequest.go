@@ -251,7 +251,7 @@ func (s *subrequest) run(ctx context.Context) *subresponse {
 	s.slot = len(s.pool.slots) - 1
 	s.ended = make(chan *subattempt, 2) // at most two attempts run at a time
 	first := pickResult{full: true}
-	if s.pool.waiting.Load() == 0 { // requests that wait already come first
+	if s.pool.waiting.Load() == 0 { // do not overtake requests that are queued
 		first = s.pool.pickOutside(s.pickRequest)
 	}
 	for s.dispatchTo(ctx, first); s.running > 0; {
@@ -269,11 +269,12 @@ func (s *subrequest) run(ctx context.Context) *subresponse {
 				}
 				return a.resp
 			}
-			if a != newest && s.running > 0 { // its retry is under way already
+			if a != newest && s.running > 0 { // a later attempt is still running, and serves as the retry
 				continue
 			}
 			f := failure{kind: a.kind, err: a.err}
-			if !f.unaccepted() { // no client has seen the bad response, so treat it as no response at all
+			// No client has seen any of the response, so the attempt can be retried as if the connection had closed.
+			if !f.unaccepted() {
 				f.kind, f.sent = connClosed, true
 			}
 			s.failed(ctx, a.backend, f)
@@ -292,7 +293,8 @@ func (s *subrequest) failed(ctx context.Context, b *Backend, f failure) {
 	f.hedged = s.running > 0
 	s.pool.mu.Lock()
 	f.hurried = time.Until(deadline) <= s.hedgeAfter+s.pool.cfg.pauseAfter(s.pausedFor, false)
-	f.pinned = f.kind != connectTimeout && s.sticksTo(b, s.pool.cfg) // a subrequest has no time for a second timeout
+	// After a connect timeout the subrequest is not pinned, since it has no time to wait for the same backend again.
+	f.pinned = f.kind != connectTimeout && s.sticksTo(b, s.pool.cfg)
 	next := s.afterFailure(s.pool.view.Load(), b, f)
 	s.pool.mu.Unlock()
 	if next.pause > 0 {
@@ -363,7 +365,7 @@ func (s *subrequest) attempt(ctx context.Context, b *Backend) (*subresponse, fai
 	case cause == errOvertaken:
 		b.recordFailure(b.outsideCounts(), &v.cfg.Outlier, kind, cause, time.Since(began))
 	case cause != context.Canceled:
-		// A canceled attempt is left out: an earlier attempt has won, which says nothing about this backend.
+		// A canceled attempt is not recorded as a failure. It only lost to an attempt that began earlier.
 		b.recordFailure(b.outsideCounts(), &v.cfg.Outlier, kind, err, time.Since(began))
 	}
 	return resp, kind, err

@@ -26,11 +26,11 @@ const sweepBatch = 512
 type sweep struct {
 	clients []*client // each client may be used only on its own loop
 	conns   []budget.Conn
-	kernel  int64 // the buffers of their sockets and pipes, in bytes
+	kernel  int64 // bytes in the kernel's socket buffers and pipes, for all clients together
 }
 
-// call runs f on the loop and waits for it. It returns false if the loop has ended. The call is urgent, because a
-// sweep makes many, and meanwhile memory fills up and new connections may have to wait.
+// call runs f on the loop and waits for it. It returns false if the loop has ended. f is posted as urgent, because a
+// sweep needs many such calls, and until it ends, memory fills up and new connections may have to wait.
 func (w *worker) call(f func()) bool {
 	done := make(chan struct{})
 	if !w.PostUrgent(func() { f(); close(done) }) {

@@ -43,16 +43,17 @@ type TLSConfig struct {
 	StrictSNI bool
 	// MinVersion is tls.VersionTLS12 (the default) or tls.VersionTLS13.
 	MinVersion uint16
-	// CipherSuites are the allowed ones of TLS 1.2, by ID, out of tls.CipherSuites. nil means the defaults of
-	// crypto/tls, which all have forward secrecy. The suites of TLS 1.3 cannot be chosen.
+	// CipherSuites are the IDs of the allowed TLS 1.2 cipher suites, which must be in tls.CipherSuites. nil means the
+	// defaults of crypto/tls, which all have forward secrecy. The suites of TLS 1.3 cannot be chosen.
 	CipherSuites []uint16
 	// ClientCerts says whether clients must show a certificate, and ClientCAs are the authorities that sign these
 	// certificates. ClientCAsID identifies the authorities: a session that began under another ID is not resumed.
 	ClientCerts ClientCerts
 	ClientCAs   *x509.CertPool
 	ClientCAsID string
-	// CheckClient, if it is set, may refuse a verified chain of a client, such as a revoked one. It must not block, and
-	// ClientCAsID must change whenever its verdicts do.
+	// CheckClient, if it is set, is called with a client's verified certificate chain. It returns an error to refuse
+	// the chain, for example a revoked one. It must not block. Change ClientCAsID whenever CheckClient would decide
+	// differently.
 	CheckClient func(chain []*x509.Certificate) error `json:"-"`
 	// ClientCertHosts restricts ClientCerts to these hosts, which are written as in route.Rule.Hosts; empty:
 	// ClientCerts holds for all hosts. Only clients that send one of these hosts as their server name are asked for a
@@ -125,7 +126,7 @@ type tlsServer struct {
 	checkClient func([]*x509.Certificate) error // may be nil
 
 	hosts  *route.Hosts // TLSConfig.ClientCertHosts; nil: all
-	asking *tlsServer   // the server for the clients of those hosts, which asks for a certificate
+	asking *tlsServer   // handles the handshakes for the names in hosts, and asks for a certificate
 
 	secrets    [][]byte
 	scope      string
@@ -188,9 +189,9 @@ func (s *tlsServer) checkChains(chains [][]*x509.Certificate) error {
 	return nil
 }
 
-// inherit keeps session tickets and verified client certificates valid across a reload, as far as the settings for them
-// are unchanged. It reuses old's pointers to the authorities, since open connections are checked again when these
-// pointers change.
+// inherit carries state over from old, the tlsServer before a reload. Session tickets and verified client certificates
+// stay valid if their settings are unchanged. For that, s reuses old's CertPool pointers: a new pointer would make the
+// proxy check the certificates of open connections again.
 func (s *tlsServer) inherit(old *tlsServer) {
 	s.inheritTickets(old)
 	if s == nil || old == nil || s.clientCAsID != old.clientCAsID {
@@ -221,8 +222,8 @@ func (s *tlsServer) config(now time.Time) *tls.Config {
 type certificates struct {
 	all    []tls.Certificate
 	byName map[string][]*tls.Certificate
-	// fallback is for all other names. It has the first certificate, and the other certificates for that one's first
-	// name. If it is nil, other names are refused.
+	// fallback is used for a name that has no certificate. It holds all certificates for the first DNS name of all[0].
+	// If fallback is nil, such a name is refused.
 	fallback []*tls.Certificate
 }
 
@@ -306,8 +307,9 @@ type BackendTLS struct {
 	Certificates []tls.Certificate
 	// MinVersion is tls.VersionTLS12 (the default) or tls.VersionTLS13.
 	MinVersion uint16
-	// CipherSuites are the offered ones of TLS 1.2, by ID, out of tls.CipherSuites and tls.InsecureCipherSuites. nil
-	// means the defaults of crypto/tls, which all have forward secrecy. The suites of TLS 1.3 cannot be chosen.
+	// CipherSuites are the IDs of the TLS 1.2 cipher suites to offer, from tls.CipherSuites or
+	// tls.InsecureCipherSuites. nil means the defaults of crypto/tls, which all have forward secrecy. The suites of TLS
+	// 1.3 cannot be chosen.
 	CipherSuites []uint16
 	// Unverified accepts every certificate. An attacker who can answer in a backend's place can then read and
 	// change everything.
@@ -316,7 +318,7 @@ type BackendTLS struct {
 	AnyName bool
 }
 
-// keptSessions bounds the sessions of a pool's backends that can be resumed.
+// keptSessions is the size of a pool's cache of TLS sessions, which lets connections to its backends resume them.
 const keptSessions = 1000
 
 func (c *BackendTLS) check(bad func(string, ...any)) {
@@ -350,7 +352,7 @@ func newTLSClient(c *BackendTLS, protocol string) *tlsClient {
 	return &tlsClient{cfg}
 }
 
-// base returns the configuration that checks start from; nil without TLS.
+// base returns the TLS configuration for health checks, or nil if the pool does not use TLS.
 func (t *tlsClient) base() *tls.Config {
 	if t == nil {
 		return nil
@@ -392,10 +394,10 @@ type TLSFailures struct {
 	Timeout     uint64 // took too long
 	Gone        uint64 // the client went away
 	NotTLS      uint64 // the client speaks something else
-	NoCommon    uint64 // no version, cipher, key exchange or protocol that both have
+	NoCommon    uint64 // both sides share no version, cipher, key exchange or protocol
 	UnknownName uint64 // no certificate is for the name that the client asks for (StrictSNI)
 	Certificate uint64 // the client has no certificate, or a bad one
-	Refused     uint64 // the client refused our certificate, or gave another reason
+	Refused     uint64 // the client sent an alert, e.g. because it refused our certificate
 	Other       uint64
 }
 
@@ -421,7 +423,7 @@ const (
 
 var tlsFailureNames = [tlsFailureKinds]string{"timeout", "gone", "not_tls", "nothing_common", "unknown_name", "client_certificate", "refused", "other"}
 
-// tlsCounts are written by one loop.
+// tlsCounts is one loop's part of TLSCounters. Only that loop writes it.
 type tlsCounts struct {
 	handshakes, resumed atomic.Uint64
 	failed              [tlsFailureKinds]atomic.Uint64

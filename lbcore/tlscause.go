@@ -105,7 +105,7 @@ func wrongName(c *x509.Certificate, want string) string {
 
 func untrustedSignature(c *x509.Certificate) string {
 	switch c.SignatureAlgorithm {
-	case x509.MD5WithRSA, x509.SHA1WithRSA, x509.ECDSAWithSHA1: // no authority in ca_file would help
+	case x509.MD5WithRSA, x509.SHA1WithRSA, x509.ECDSAWithSHA1: // x509 rejects these algorithms, whoever has signed
 		return fmt.Sprintf("a certificate of its chain is signed with %v, which is not trusted; have it signed with SHA-256",
 			c.SignatureAlgorithm)
 	}

@@ -49,7 +49,8 @@ func (l *handshakeLog) admit(reason tlsFailure, now time.Time) (unlogged int, ok
 	return unlogged, true
 }
 
-// handshakeFailed counts a failure in n, and logs it.
+// handshakeFailed counts a failed handshake in n, and logs it at a bounded rate. over names the transport: "tcp" or
+// "quic".
 func (f *frontend) handshakeFailed(log *slog.Logger, n *tlsCounts, client netip.AddrPort, over string, err error) {
 	reason := tlsFailureOf(err)
 	n.failed[reason].Add(1)

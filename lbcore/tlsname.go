@@ -8,7 +8,7 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
-// usesHost reports whether b's certificate may have its host name instead of its address.
+// usesHost reports whether b's certificate is accepted if it is for b's host name, as well as if it is for b's address.
 func (t *tlsClient) usesHost(b *Backend) bool {
 	return t != nil && b.host != "" && b.socket == "" && t.cfg.ServerName == "" && !t.cfg.InsecureSkipVerify
 }

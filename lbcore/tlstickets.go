@@ -48,8 +48,9 @@ func (s *tlsServer) inheritTickets(old *tlsServer) {
 	s.asking.inheritTickets(old.asking)
 }
 
-// ticketTime is how long a derived key seals tickets. The keys of the last and of the next period can open tickets, too,
-// since a peer whose clock is ahead may use the next one already. A session can be resumed for 12 to 24 hours.
+// ticketTime is how long one derived key is used to encrypt TLS 1.3 tickets. The previous period's key still decrypts
+// tickets, so a session can be resumed for 12 to 24 hours. The next period's key is accepted too, since a balancer
+// whose clock is ahead may use it already.
 const ticketTime = 12 * time.Hour
 
 func ticketPeriod(now time.Time) int64 { return now.Unix() / int64(ticketTime/time.Second) }

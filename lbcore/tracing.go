@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Tracing records requests of a frontend as spans of traces (W3C Trace Context). If the sender of a request names a
-// trace, the span becomes part of that trace. The request to the backend names the span.
+// Tracing records requests of a frontend as spans (W3C Trace Context). If a request has a traceparent header, its span
+// joins that trace. The backend gets a traceparent header that names the proxy's span.
 type Tracing struct {
 	// Sample makes the frontend record one in every Sample requests; it must be at least 1. A request that a proxy in
 	// FrontendConfig.Trusted has marked as sampled is always recorded.
@@ -55,7 +55,7 @@ type Span struct {
 	Tried                []string // the backends that were tried earlier, and failed
 	Client               netip.AddrPort
 	TLS, HTTP2           bool
-	HTTP3                bool   // HTTP2 is set as well, since HTTP/3 becomes HTTP/2 inside
+	HTTP3                bool   // if true, HTTP2 is true too: the proxy translates HTTP/3 into HTTP/2
 	Method, Host, Path   string // Path omits the query, which may hold secrets
 	Status               int    // 0: no response was sent
 	Reason               string // why the proxy ended the request, as a keyword that never changes

@@ -38,9 +38,9 @@ func (x *exchange) mayEndWithoutTrailers() bool {
 // endWithoutTrailers ends the response with an empty trailer section.
 func (x *exchange) endWithoutTrailers() { x.forwardResponse([]byte("\r\n")) }
 
-// passEnd is for a message that has a Content-Length and may have trailers. It gives the trailers to the receiver's
-// stream if the message is complete, and otherwise keeps that stream open for them. Call it before writing the bytes
-// that relay.frame has returned. It reports whether it has passed the end of the message on.
+// passEnd passes the trailers of a message with a Content-Length to the receiver's HTTP/2 stream. If the message is
+// complete, it hands over the trailers and returns true. Otherwise it keeps the stream open for them. It does nothing
+// for a message that expects no such trailers. Call it before writing the bytes that relay.frame has returned.
 func (r *relay) passEnd(to *h2.Stream) bool {
 	switch {
 	case !r.body.ExpectsTrailers() || r.framing != http1.Length: // a compressed body is chunked, and includes its trailers

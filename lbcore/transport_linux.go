@@ -28,7 +28,7 @@ type transport struct {
 	src, dst   netip.AddrPort // the addresses from a PROXY header or an HTTP/3 connection; else invalid
 	proxy      netip.Addr     // the proxy that has sent the PROXY header
 	verifiedBy *x509.CertPool // the authorities that verified the client's certificate; nil: no certificate was required
-	server     *tlsServer     // the server that made the handshake; nil: there was no handshake, or this is a stream
+	server     *tlsServer     // the settings of the TLS handshake; nil without one, and for an HTTP/2 stream
 	peer       *tlsPeer       // nil until client.tlsPeer is called
 
 	h3     *h3.Client // the HTTP/3 connection that this transport stands for; nil: an ordinary connection
@@ -50,7 +50,7 @@ func (c *client) read(buf []byte) (n int, ok bool) {
 	return c.receive(buf)
 }
 
-// receive is read without TLS.
+// receive implements client.read for a connection without TLS.
 func (c *client) receive(buf []byte) (n int, ok bool) {
 	n, errno := c.w.Receive(int(c.fd), buf)
 	switch {
@@ -341,7 +341,8 @@ func (s *tlsConn) receive(buf []byte) (n int, err error) {
 	case n > 0 && !blocks:
 		s.drained, err = false, nil
 	case n == 0 && blocks:
-		// A session ticket or a part of a record has come. No answer will carry the ACK for it, so send the ACK now.
+		// No application data has come, at most a session ticket or a part of a record. We will send no reply that
+		// could carry the TCP ACK for those bytes, so send the ACK now.
 		s.w.Acknowledge(int(s.fd))
 	}
 	return n, err
@@ -367,7 +368,7 @@ func (s *tlsConn) send(buf []byte, last bool) (n int, broken bool) {
 	return n, false
 }
 
-// closeNotify encrypts the end of our stream, once.
+// closeNotify produces the close_notify alert, unless it has done so before. The caller sends the alert with push.
 func (s *tlsConn) closeNotify() {
 	if !s.closeNotifySent {
 		s.closeNotifySent = true
@@ -467,8 +468,8 @@ func (w *worker) startHandshake(s *tlsConn, first []byte, done func(error)) {
 	})
 }
 
-// growStack gives a new goroutine the 16 KiB of stack that a handshake needs, while there is nothing on it to copy.
-// Growing step by step inside crypto/tls took 6 % of a connection's time.
+// growStack grows a new goroutine's stack to the 16 KiB that a handshake needs. That is cheap while the stack is still
+// empty. Growing step by step inside crypto/tls would cost 6 % of a connection's time.
 //
 //go:noinline
 func growStack() {
@@ -552,8 +553,8 @@ func (c *client) startTLS(server *tlsServer) {
 	c.w.Wheel.Set(&c.timer, c, c.w.Now()+c.timeouts().Handshake)
 }
 
-// beginHandshake waits for a client's first bytes before the handshake begins. So a client that sends none costs no more
-// than a plain connection.
+// beginHandshake starts the handshake once the client's first bytes have come, or queues the client if too many
+// handshakes are under way. Until it sends something, a TLS client thus costs no more than a plain one.
 func (c *client) beginHandshake() bool {
 	s := c.via.tls
 	if begunOrQueued := s.handshake != nil || s.queued; begunOrQueued || !c.readable {
@@ -570,7 +571,7 @@ func (c *client) beginHandshake() bool {
 	n, ok := c.receive(c.w.rbuf)
 	if !ok {
 		if c.eof || c.broken {
-			c.count().tls.failed[tlsGone].Add(1) // not logged: that is how monitors try a port
+			c.count().tls.failed[tlsGone].Add(1) // not logged, since monitors often connect and close
 			c.close()
 		}
 		return false
@@ -625,7 +626,7 @@ func (c *client) handshakeDone(err error) {
 func (c *client) handshakeTimeout() {
 	c.f.handshakeFailed(c.w.log, &c.count().tls, c.source(), "tcp", os.ErrDeadlineExceeded)
 	if h := c.via.tls.handshake; h != nil {
-		h.abort() // this ends the handshake
+		h.abort() // handshakeDone then closes the connection
 		return
 	}
 	c.close()
@@ -644,8 +645,8 @@ func (w *worker) startQueuedHandshakes() {
 	}
 }
 
-// stopHandshakes ends all use of the loop's descriptors by goroutines, for good. The loop still runs, and is about to
-// be stopped.
+// stopHandshakes aborts the loop's handshakes, waits for their goroutines, and prevents new ones. Afterwards no such
+// goroutine uses the loop's descriptors. Call it just before stopping the loop, while the loop still runs.
 func (w *worker) stopHandshakes() {
 	posted := make(chan struct{})
 	if w.Post(func() {

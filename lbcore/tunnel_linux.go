@@ -20,8 +20,8 @@ type tunnel struct {
 	backendDone bool // the backend has sent its last byte
 	clientShut  bool // the client was told that the backend has sent its last byte
 	backendGone bool // the backend's connection was reset after its last byte, while the client could still send
-	spliceUp    bool // so many bytes come from the client at once that a pipe is cheaper
-	spliceDown  bool // so many bytes come from the backend at once that a pipe is cheaper
+	spliceUp    bool // the client sends in bulk, so its bytes are spliced through a pipe
+	spliceDown  bool // the backend sends in bulk, so its bytes are spliced through a pipe
 }
 
 // openTunnel turns the exchange into a tunnel. Bytes that the client has sent after its request are the first
@@ -33,7 +33,7 @@ func (x *exchange) openTunnel() {
 		x.toBackend.out, x.in, x.pipelined = x.in, nil, false
 	}
 	x.tunnel, x.toClient.live = tunnel{open: true}, true
-	if !x.raw { // for a TCP session, guard was called on both sockets at the start
+	if !x.raw { // a TCP session (x.raw) has had guard called on both sockets from its start
 		x.countLatency()
 		x.c.guard()
 		x.up.guard()
@@ -46,7 +46,7 @@ func (x *exchange) openTunnel() {
 	x.up.setUserTimeout(x.view.cfg.Timeouts.Tunnel)
 }
 
-// countTunnelEnd is called once for each openTunnel.
+// countTunnelEnd undoes openTunnel's changes to the counters. It must be called once for each tunnel.
 func (x *exchange) countTunnelEnd() {
 	x.w.inFlight.Add(1)
 	x.w.tunnels.Add(-1)
@@ -200,7 +200,7 @@ func (x *exchange) tunnelDeadline() time.Duration {
 }
 
 const (
-	// spliceMin is the number of bytes from which a pipe is cheaper than copying.
+	// spliceMin is the smallest transfer, in bytes, for which splicing through a pipe is cheaper than copying.
 	spliceMin = 32 << 10
 	// maxPipes bounds the pipes of one loop, and so the memory that stalled
 	// connections can hold in them. Without a pipe the bytes are copied.
@@ -404,8 +404,8 @@ func (x *exchange) flushSendPipe() (more bool) {
 	return rest == nil || !ok
 }
 
-// startTCP gives the client a connection of its own to a backend. It does so at once, since the server may send
-// first. It uses an exchange whose only task is to become a tunnel.
+// startTCP connects a client of ModeTCP to a backend. It does not wait for the client's first bytes, since the server
+// may speak first. It uses an exchange whose only task is to become a tunnel.
 func (c *client) startTCP(v *frontendView) {
 	x := c.w.newExchange(c)
 	c.x, c.phase = x, phaseBusy
@@ -422,7 +422,7 @@ func (c *client) startTCP(v *frontendView) {
 	x.dispatch()
 }
 
-// pumpRaw waits for the backend's connection.
+// pumpRaw turns a TCP session into a tunnel once its backend is connected. It returns false until then.
 func (x *exchange) pumpRaw() bool {
 	if x.up == nil || x.up.connecting {
 		return false
@@ -432,7 +432,7 @@ func (x *exchange) pumpRaw() bool {
 	return true
 }
 
-// refuseRaw ends a connection for which no backend was found, in such a way that the client notices.
+// refuseRaw ends a TCP session that has found no backend. It sends a reset, so that the client sees an error.
 func (x *exchange) refuseRaw() { x.c.resetNow() }
 
 // sendProxyHeader sends a PROXY header that names the client, if the pool wants one. It returns false if that fails. A

@@ -26,15 +26,15 @@ type upstream struct {
 	token        loop.Token
 	timer        loop.Timer
 	dialedAt     time.Duration // when the connection attempt began
-	lastActivity time.Duration // last progress, while the exchange waits for the backend
-	userTimeout  time.Duration // TCP_USER_TIMEOUT as set
+	lastActivity time.Duration // when the connection last made progress; the server timeout counts from here
+	userTimeout  time.Duration // the socket's current TCP_USER_TIMEOUT
 	fd           int32
 	tls          *tlsConn          // nil: no TLS
 	h2           *h2UpstreamConn   // HTTP/2 on this connection; nil: another protocol
 	stream       *h2UpstreamStream // nil: this is a connection, not a stream
 	owner        *client           // the only client that this connection may serve; nil: any
 
-	reserved           bool // the connection holds a place within the backend's maxconn, which must be given back
+	reserved           bool // the connection counts towards the backend's MaxConn, until release is called
 	connecting         bool
 	reused             bool
 	readable, writable bool
@@ -89,7 +89,7 @@ func (u *upstream) unlink() {
 func (u *upstream) slot() *backendSlot    { return &u.b.slots[u.w.slot] }
 func (u *upstream) count() *backendCounts { return &u.slot().count }
 
-// connect begins a connection for x. If that fails at once, it calls x.failed and returns nil.
+// connect begins a connection for x. If that fails immediately, it calls x.failed and returns nil.
 func (w *worker) connect(on pickResult, x *exchange) *upstream {
 	b := on.b
 	t := &x.pool.cfg.Timeouts
@@ -136,7 +136,8 @@ func (u *upstream) dial(x *exchange) (err error) {
 	case errno != 0 && errno != unix.EINPROGRESS:
 		return errno
 	}
-	// A connection to a Unix socket exists at once, but is used like the others: from the first event on.
+	// connect(2) on a Unix socket completes immediately. Even so, the connection counts as connecting until its first
+	// epoll event, so that it takes the same path as a TCP connection.
 	u.connecting = errno != 0 || u.b.socket != "" || x.pool.tls != nil || x.pool.cfg.SendProxy != 0 || x.pool.cfg.http2()
 	if u.token, err = u.w.Register(fd, u, loop.Edge); err != nil {
 		loop.Close(fd)
@@ -146,7 +147,8 @@ func (u *upstream) dial(x *exchange) (err error) {
 	return err
 }
 
-// guard is client.guard for a connection to a backend. Only a tunnel needs it, since a request's body is always framed.
+// guard makes the connection end with a reset if the process dies, so that the backend does not take truncated data for
+// complete. Only a tunnel needs that, since the framing of a request already shows whether its body is complete.
 func (u *upstream) guard() {
 	if u.stream == nil {
 		u.w.Guard(int(u.fd))
@@ -198,7 +200,8 @@ func (u *upstream) release(ok bool) {
 	}
 	t := &x.pool.cfg.Timeouts
 	idle := &u.slot().conns.idle
-	namesOneClient := u.owner == nil && x.pool.cfg.SendProxy != 0 // by its PROXY header, so it cannot be shared
+	// A connection that began with a PROXY header names one client, so it cannot serve others.
+	namesOneClient := u.owner == nil && x.pool.cfg.SendProxy != 0
 	ok = ok && !x.raw && !u.tlsPending() && !namesOneClient && (!u.readable || u.quiet())
 	if !ok || u.noReuse || u.eof || u.connecting || u.b.gone() {
 		u.close()
@@ -226,8 +229,8 @@ func (u *upstream) abandon() {
 	u.release(false)
 }
 
-// quiet reports whether there is really nothing to read. It asks the socket, so it is meant for cases in which an event
-// has come, or may be on its way.
+// quiet reports whether the connection has nothing to read. It asks the socket instead of trusting u.readable, because
+// an epoll event may be stale, or may not have arrived yet.
 func (u *upstream) quiet() bool {
 	switch {
 	case u.stream != nil:
@@ -243,11 +246,12 @@ func (u *upstream) quiet() bool {
 // connection for each pool.
 const maxPrivate = 16
 
-// makePrivate makes the connection serve only this client from now on. The client has signed in on it, or was
-// asked to, and such a sign-in holds for everything that comes on the connection (RFC 4559, 6).
+// makePrivate reserves the connection for the client c from now on. It is called when c has begun, or was asked for,
+// authentication that applies to the whole connection (RFC 4559, 6). Other clients' requests would otherwise run as c's
+// user.
 func (u *upstream) makePrivate(c *client) {
 	if u.stream != nil {
-		u.stream.conn.retired = true // it serves the streams that it has, and no more
+		u.stream.conn.retired = true // the HTTP/2 connection finishes its streams, but gets no new ones
 		return
 	}
 	u.owner = c
@@ -364,9 +368,9 @@ func (u *upstream) Ready(ev loop.Events) {
 	x.c.run()
 }
 
-// handshakeTime returns how long the network took for the TCP handshake that has just ended. The loop's clock also
-// counts the loop's own delay and lost packets. So if the measured time would raise the hedge delay, the kernel's
-// round-trip time caps it.
+// handshakeTime returns the duration of the TCP handshake that has just ended, from which the hedge delay is computed.
+// The loop's clock may overstate it, since that clock includes the loop's own delays and lost packets. So if the
+// measured time would raise the hedge delay, the result is capped at the kernel's round-trip time.
 func (u *upstream) handshakeTime() time.Duration {
 	took := u.w.Now() - u.dialedAt
 	if hedgeDelayFor(took) > hedgeAfter {
@@ -582,7 +586,7 @@ func (u *upstream) closeTLS() bool {
 	return true
 }
 
-// readTLS is read with TLS.
+// readTLS implements upstream.read for a connection with TLS.
 func (u *upstream) readTLS(buf []byte) (n int, ok bool, errno syscall.Errno) {
 	n, err := u.tls.receive(buf)
 	if n > 0 {
@@ -600,14 +604,16 @@ func (u *upstream) readTLS(buf []byte) (n int, ok bool, errno syscall.Errno) {
 	case errors.Is(err, io.EOF) && (!u.tls.truncated || inTunnel): // many servers leave out close_notify
 		return 0, true, 0
 	}
-	// In TLS 1.3, a backend that wants a client certificate says so only now.
+	// Keep the backend's alert. In TLS 1.3, the alert about a missing client certificate comes only after the
+	// handshake.
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
 		u.tls.alert = op.Err
 	}
 	return 0, true, unix.ECONNRESET
 }
 
-// writeTLS is write with TLS. It may take up to one tlsChunk more than the socket accepts; these bytes wait in u.tls.
+// writeTLS implements upstream.write for a connection with TLS. It may take up to one tlsChunk more than the socket
+// accepts; these bytes wait in u.tls.
 func (u *upstream) writeTLS(buf []byte) (n int, ok bool) {
 	broken := u.tls.flush()
 	if !broken && !u.tls.pending() {
@@ -653,7 +659,8 @@ func (u *upstream) closeWrite() bool {
 	return true
 }
 
-// quietTLS is quiet with TLS. It reads session tickets and key updates, which do not count.
+// quietTLS implements upstream.quiet for a connection with TLS. It consumes session tickets and key updates, which do
+// not count as something to read.
 func (u *upstream) quietTLS() bool {
 	n, err := u.tls.receive(u.w.rbuf[:1])
 	u.readable = n > 0 || !errors.Is(err, errWouldBlock)

@@ -10,11 +10,11 @@ import (
 	"sync"
 )
 
-// maxDirect bounds the request of a [Direct], in bytes. A new connection takes that much in one write.
+// maxDirect bounds the request of a [Direct], in bytes, so that a single write on a new connection can send all of it.
 const maxDirect = 2048
 
-// Direct is a question that the caller asks on a TCP socket of its own, without TLS. So one goroutine can ask thousands
-// of servers. The errors have the same texts as those of [Asker.Ask].
+// Direct is a health check for which the caller does the I/O, on a TCP socket of its own and without TLS. That lets one
+// goroutine check thousands of servers. The errors have the same texts as those of [Asker.Ask].
 type Direct struct {
 	Addr    netip.AddrPort // where to connect
 	Request []byte         // what to send after connecting; nil: the check passes once the connection is made
@@ -22,8 +22,8 @@ type Direct struct {
 	asker *Asker
 }
 
-// Direct returns the question for the server at addr. It returns false unless the question only connects, or is a short
-// request by HTTP/1.1 whose response is quick to judge.
+// Direct prepares a [Direct] check of the server at addr. Only two kinds of checks can be done that way: a bare TCP
+// connect, and a short HTTP/1.1 request without a Pattern or Preface. For any other check, it returns false.
 func (a *Asker) Direct(addr netip.AddrPort) (Direct, bool) {
 	if a.q.Port != 0 {
 		addr = netip.AddrPortFrom(addr.Addr(), a.q.Port)
@@ -51,8 +51,8 @@ func (d *Direct) NoResponse(cause error) error {
 	return d.asker.judgeHTTP(context.Background(), nil, cause)
 }
 
-// Passes reports whether a final response with this status is good, whatever its body is. Then the caller can do without
-// [Direct.ReadResponse].
+// Passes reports whether a final response with this status passes the check, whatever its body is. If so, the caller
+// need not call [Direct.ReadResponse].
 func (d *Direct) Passes(status int) bool { return !d.asker.expects() && d.asker.q.Status.has(status) }
 
 var readers = sync.Pool{New: func() any { return bufio.NewReader(nil) }}

@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	// dnsResend is when a query by UDP is sent again, so that one lost packet fails no check. TCP does the same with a SYN.
+	// dnsResend is how long a UDP query waits for a response before it is sent again, so that one lost packet does not
+	// fail the check. TCP does the same with a SYN.
 	dnsResend = time.Second
 	// maxDNSResponse is how much of a response is read, in bytes. Only its header counts.
 	maxDNSResponse = 512

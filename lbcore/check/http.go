@@ -66,7 +66,7 @@ func statusText(code int) string {
 	return strings.TrimSpace(fmt.Sprint(code, " ", http.StatusText(code)))
 }
 
-// request makes the request with which HTTP and GRPC begin.
+// request builds the part of a request that HTTP and gRPC checks have in common.
 func (a *Asker) request(ctx context.Context, c net.Conn, host, body string) *http.Request {
 	u := *a.url
 	u.Scheme, u.Host = "http", host
@@ -136,7 +136,7 @@ func sendHTTP2(c net.Conn, req *http.Request) (*http.Response, error) {
 const (
 	healthPath = "/grpc.health.v1.Health/Check"
 	framePart  = 5    // bytes before a message: a flag for compression, and the length
-	maxMessage = 4096 // bytes of a response; a normal gRPC health response has two
+	maxMessage = 4096 // bounds a server's message, in bytes; a normal gRPC health response has 2
 )
 
 // servingStates are the names of the states in a HealthCheckResponse, by number.

@@ -79,7 +79,8 @@ func (a *Asker) probeMySQL(ctx context.Context, c net.Conn, _ string) error {
 		}
 		response = "" // no password
 		if p.kind == mysqlAuthSwitch && p.text == "client_ed25519" {
-			response = strings.Repeat("\xff", 64) // a signature of another length would count as a broken handshake
+			// This plugin expects a 64-byte signature. The server would count any other length as a broken handshake.
+			response = strings.Repeat("\xff", 64)
 		}
 	}
 	return unhealthy("the login of %q does not end", user)

@@ -46,7 +46,7 @@ func (a *Asker) AskSocket(ctx context.Context, path string, cfg *tls.Config) err
 	return a.probe(ctx, endpoint{"unix", path, "localhost", "localhost"}, cfg)
 }
 
-// endpoint says where to ask, and which names the server has there.
+// endpoint says where to connect. host is the default HTTP Host there, and tls is the default TLS server name.
 type endpoint struct{ network, address, host, tls string }
 
 func (a *Asker) probe(ctx context.Context, at endpoint, cfg *tls.Config) error {
@@ -55,7 +55,8 @@ func (a *Asker) probe(ctx context.Context, at endpoint, cfg *tls.Config) error {
 		return err
 	}
 	plain := a.probeWith(ctx, at, cfg, (*Asker).startPostgres)
-	if errors.Is(err, ErrDenied) && errors.Is(plain, ErrDenied) { // the second denial may say only that TLS is required
+	// If both attempts are denied, report the one with TLS. The plain one may say only that TLS is required.
+	if errors.Is(err, ErrDenied) && errors.Is(plain, ErrDenied) {
 		return err
 	}
 	return plain
@@ -197,7 +198,7 @@ func failureCause(ctx context.Context, err error) error {
 }
 
 func (a *Asker) probeTCP(ctx context.Context, c net.Conn) error {
-	if a.q.Send != "" { // at a Unix socket, an empty write can fail too
+	if a.q.Send != "" { // skip an empty write, which could fail on a Unix socket
 		if _, err := io.WriteString(c, a.q.Send); err != nil {
 			return fmt.Errorf("cannot send: %w", failureCause(ctx, err))
 		}

@@ -1,5 +1,5 @@
-// Package check asks a server whether it is healthy, and describes the result in words. A pool's backends and
-// an agent's app are asked the same questions, and described in the same words.
+// Package check asks a server whether it is healthy, and describes the result in words. Both the proxy, for its
+// backends, and an agent, for its app, use this package, so their checks and messages are the same.
 //
 //	a, err := check.New(check.Question{Kind: check.HTTP, Path: "/healthz"})
 //	err = a.Ask(ctx, addr, nil) // nil: it is well
@@ -34,7 +34,7 @@ const (
 	HTTP Kind = "http" // a request, HTTP/1.1 or HTTP/2
 	GRPC Kind = "grpc" // grpc.health.v1.Health/Check, over HTTP/2
 	LDAP Kind = "ldap" // an anonymous bind, which must succeed
-	DNS  Kind = "dns"  // a query, whose response must have no error; by UDP, unless there is TLS or a Preface
+	DNS  Kind = "dns"  // a query that must succeed; it is sent by UDP, unless there is TLS or a Preface
 
 	MySQL    Kind = "mysql"    // a login to MySQL or MariaDB, without a password
 	Postgres Kind = "postgres" // the start of a session with PostgreSQL
@@ -93,8 +93,8 @@ type Question struct {
 	// Service is the service that GRPC asks about; empty: the server as a whole.
 	Service string `json:"service,omitempty"`
 
-	// User is the name that MySQL and Postgres log in with. With MySQL that login must succeed; if User is empty, the
-	// server may also deny access.
+	// User is the name that MySQL and Postgres checks log in with. If it is set, a MySQL check passes only if the login
+	// succeeds. If it is empty, a MySQL check also passes when the server denies access.
 	User string `json:"user,omitempty"`
 
 	// Domain (default ".") and Record (default "A") are the name and the type that DNS asks for.
@@ -110,7 +110,7 @@ type Step struct {
 	Pattern string `json:"pattern,omitempty"`
 }
 
-// Statuses are ranges of statuses of HTTP, from the first to the last of each.
+// Statuses is a list of ranges of HTTP statuses. Each range is {first, last}, with both ends included.
 type Statuses [][2]int
 
 // String writes the ranges as in the configuration: 200-299,401.
@@ -277,8 +277,8 @@ func NewUnwell(reason string) *Unwell { return &Unwell{reason: reason} }
 // ErrFull matches the error of a check that the server has refused only because it has too many connections.
 var ErrFull = errors.New("the server is full")
 
-// ErrDenied matches the error of a check whose host or user the server does not let in. That says nothing of the server's
-// health or role: another balancer's check may pass.
+// ErrDenied matches the error of a check that failed because the server does not admit this host or user. Such a
+// failure says nothing about the server's health or role: the same check from another balancer may pass.
 var ErrDenied = errors.New("the server denies access")
 
 // kindError makes an error also match a sentinel such as [ErrFull], without changing its text.

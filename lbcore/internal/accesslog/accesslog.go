@@ -27,10 +27,11 @@ type Entry struct {
 	Time     time.Time // when its first byte came
 	Frontend string
 	Client   netip.AddrPort
-	Source   netip.Addr // the address that limits by source apply to; in JSON only, and only if it differs from Client
-	Trace    [16]byte   // the request's trace, in JSON only; zero: none
-	TCP      bool       // a TCP connection without a request
-	TLS      bool
+	// Source is the address by which the client is limited. Only JSON shows it, and only if it differs from Client.
+	Source netip.Addr
+	Trace  [16]byte // the request's trace, in JSON only; zero: none
+	TCP    bool     // a TCP connection without a request
+	TLS    bool
 
 	Method, Host, Target, UserAgent, Referer []byte // Method is empty if the request was not understood
 	Minor                                    int    // the minor version of HTTP/1

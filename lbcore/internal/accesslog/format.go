@@ -13,7 +13,7 @@ import (
 
 // Details are the values that only a custom format can ask for. The JSON and HAProxy forms need only an Entry.
 type Details struct {
-	Headers       []byte // the values of the format's placeholders for headers, each ended by a line feed
+	Headers       []byte // the header values that the format asks for, in order, each followed by a line feed
 	Local, Server netip.AddrPort
 	ServerName    string // the backend's name for operators
 	Node          string
@@ -28,8 +28,9 @@ func AppendLine(dst []byte, f logformat.Format, e *Entry, d *Details) []byte {
 	return append(appendFormat(dst, f, e, d, true), '\n')
 }
 
-// AppendValue appends a header value that is given as a format. Missing values are empty. Nothing is encoded, since all
-// text from a parsed request is valid in a header.
+// AppendValue expands the format f into the value of an HTTP header, and appends that to dst. A placeholder without a
+// value expands to nothing. Unlike AppendLine, it encodes no bytes, since all text from a parsed request is valid in a
+// header.
 func AppendValue(dst []byte, f logformat.Format, e *Entry, d *Details) []byte {
 	return appendFormat(dst, f, e, d, false)
 }

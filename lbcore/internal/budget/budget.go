@@ -13,9 +13,10 @@ import "time"
 // closed or refused: see Plan.
 type Budget int64
 
-// Of returns the effective budget of a process. used is the memory that the process has now, and available is how much
-// more the other processes leave it; one of those may be an old proxy that still drains. The configured budget shrinks
-// to used plus available, but not below a quarter of its size: dropping the last clients would not save the host.
+// Of returns the effective budget of a process. used is the memory that the process has now. available is how much more
+// it can get, given the host's other processes, such as an old proxy that still drains. The result is used plus
+// available, capped at configured. It is never less than a quarter of configured, since dropping the last clients would
+// not save the host.
 func Of(configured, used, available int64) Budget {
 	return Budget(min(configured, max(configured/4, used+min(available, configured))))
 }
@@ -24,8 +25,8 @@ func (b Budget) low() int64      { return int64(b) / 5 * 3 }
 func (b Budget) full() int64     { return int64(b) / 5 * 4 }
 func (b Budget) critical() int64 { return int64(b) / 10 * 9 }
 
-// backlogRoom is how much stalled connections may hold together even when memory is full. Closing them for so little
-// memory would gain nothing.
+// backlogRoom is how much memory all stalled connections together may hold without being closed, unless memory is
+// critical. Closing them for so little memory would gain nothing.
 func (b Budget) backlogRoom() int64 { return int64(b) / 20 }
 
 // MaxGrowth is the most that Growth returns. A window of half this size carries a gigabit per second at a round trip of

@@ -2,9 +2,9 @@ package budget
 
 import "time"
 
-// A spool (see Budget.Spool) helps a download, but only delays a live stream. However, what looks like a live stream,
-// such as a tunnel, may carry a download, which the app may cut off if the client holds it up. So the proxy tells the
-// two apart as far as it can, much as the kernel's buffers do for other proxies:
+// A spool is extra buffer space for a response (see Budget.Spool). It helps a download, but only delays a live stream.
+// What looks like a live stream, such as a tunnel, may still carry a download, and the app may cut that off if the
+// client is slow. So the proxy tries to tell the two apart, much as the kernel's buffers do for other proxies:
 //
 //   - A download that is ready arrives in a burst, whereas a stream arrives as it is made. So the spool grows only with
 //     what the backend delivers in the first moment of a backlog.
@@ -22,7 +22,8 @@ type Burst struct {
 	until time.Duration // when the current burst ends; 0: there is no backlog
 }
 
-// Lasts records whether the socket has a backlog, and reports whether that backlog began less than burstTime ago.
+// Lasts reports whether a burst is under way, that is, whether the sender's socket has had unread bytes for less than
+// burstTime. backlog says whether it has unread bytes now.
 func (b *Burst) Lasts(now time.Duration, backlog bool) bool {
 	switch {
 	case !backlog:
@@ -41,9 +42,10 @@ func BurstRoom(waiting int64) int64 {
 	return (waiting/burstStep + 2) * burstStep
 }
 
-// LagRoom returns how many bytes may wait in the socket of a client that has fallen behind. lagging is the number of
-// such clients. Their streams may never end, so they share a separate part of the budget, and leave the room for spools
-// to downloads. A response that is not live gets more room, since it would otherwise tie up a worker of the app.
+// LagRoom returns how many unsent bytes may wait in the socket of a client that has fallen behind. used is the memory
+// in use, and lagging is the number of such clients. Their streams may never end, so they share a separate part of the
+// budget, and cannot use up the memory for spools, which downloads need. A response that is not live gets more room
+// than a live one, since it would otherwise tie up a worker of the app.
 func (b Budget) LagRoom(used, lagging int64, live bool) int {
 	if b.Low(used) {
 		return 0

@@ -12,7 +12,7 @@ type State uint8
 
 const (
 	Stalled  State = iota // its backlog has hardly moved for stallTime
-	Starting              // it has a backlog, and has moved less than startBytes, so its client loses little
+	Starting              // it has a backlog, but has moved less than startBytes, so little work would be lost
 	Moving                // it has a backlog, and makes progress
 	Settled               // no more than a few messages wait, so closing it frees little
 	states
@@ -21,7 +21,7 @@ const (
 const (
 	minBacklog = 16 << 10
 	startBytes = 1 << 20
-	// stallTime is long, since the kernel of a slow reader asks for more only when 100 kB or so have been read.
+	// stallTime must be long, because a slow client's kernel reopens its TCP window only after about 100 kB were read.
 	stallTime = 5 * time.Second
 	// A connection counts as stalled unless it moves at least 1/progressPart of its backlog within stallTime.
 	progressPart = 8
@@ -31,7 +31,7 @@ const (
 type Sample struct {
 	Held    int64 // the memory that closing it frees
 	Backlog int64 // the part of Held that waits to be passed on
-	Moved   int64 // to and from the client, in total
+	Moved   int64 // all bytes sent to and received from the client so far
 }
 
 // History is what must be remembered of a connection's samples.
@@ -69,15 +69,15 @@ func (h *History) Add(now time.Duration, s Sample) Conn {
 type Plan struct {
 	Shed   []int // the indices of the connections to close
 	Pause  bool  // new connections must wait until the connections in Shed are closed
-	Refuse bool  // there is no room for new connections, and none will be made
+	Refuse bool  // refuse new connections: memory is full, and closing backlogged ones would not free enough
 }
 
 // Plan decides which connections to close. Stalled connections go first. Next go transfers that have just begun, so
 // that small requests are still served. The others go only if the whole budget is exceeded. Within one state, the
 // connection that holds the most memory goes first.
 //
-// Connections that are not stalled may always hold a quarter of the budget. So if a large configuration alone fills the
-// budget, clients are still served.
+// Plan stops closing connections that are not stalled once all remaining ones hold at most a quarter of the budget. So
+// clients are still served if something else, such as a large configuration, fills the budget.
 func (b Budget) Plan(used int64, conns []Conn) (p Plan) {
 	if !b.Full(used) {
 		return p
@@ -91,8 +91,8 @@ func (b Budget) Plan(used int64, conns []Conn) (p Plan) {
 	quarter := int64(b) / 4
 	p.Refuse = held[Settled] > quarter && b.Full(used-held[Stalled]-held[Starting]-held[Moving])
 	all := held[Stalled] + held[Starting] + held[Moving] + held[Settled]
-	// shed does nothing unless used exceeds from. It then closes connections in state s until used has fallen to the
-	// level to, or the remaining connections together hold no more than keep.
+	// shed adds connections in state s to p.Shed, the largest first. It starts only if used is above the mark "from".
+	// It stops when used has fallen to the mark "to", or when the remaining connections hold at most keep bytes in all.
 	shed := func(s State, from, to, keep int64) {
 		if used <= from {
 			return

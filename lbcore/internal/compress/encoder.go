@@ -63,7 +63,7 @@ func (e *Encoders) Take(c Coding) *Encoder {
 	return &Encoder{coding: c, all: e, w: newWriter(c, e)}
 }
 
-// newWriter makes a writer, with options that are known to be good.
+// newWriter makes a compressor for c. Its options are fixed and valid, so the panics cannot happen.
 func newWriter(c Coding, to io.Writer) writer {
 	switch c {
 	case Brotli:
@@ -83,7 +83,7 @@ func newWriter(c Coding, to io.Writer) writer {
 	return w
 }
 
-// Release gives the encoder back, whatever became of the body.
+// Release returns the encoder to its Encoders. It may be called before the body is complete.
 func (e *Encoder) Release() {
 	all := e.all
 	all.used--

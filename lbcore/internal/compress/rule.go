@@ -41,14 +41,14 @@ type Rule struct {
 	minSize int64
 }
 
-// pattern matches a media type that begins or ends with text, or is text.
+// pattern matches media types. text is a prefix if begins is set, a suffix if ends is set, and else the whole type.
 type pattern struct {
 	text         []byte
 	begins, ends bool
 }
 
-// New makes a Rule. codings are names, the preferred first. types are media types such as "text/html"; one "*"
-// at the end or the start stands for any text. least is the size in bytes from which responses are compressed.
+// New makes a Rule. codings are names, the preferred first. types are media types such as "text/html"; one "*" at the
+// end or the start stands for any text. least is the size, in bytes, of the smallest response that is compressed.
 func New(codings, types []string, least int64) (*Rule, error) {
 	r := &Rule{minSize: least}
 	for _, name := range codings {
@@ -154,7 +154,8 @@ func parseQuality(item []byte) (coding []byte, weight int) {
 	return coding, min(weight, 1000)
 }
 
-// neverTypes are streams whose pieces must arrive one by one, or that have a framing of their own.
+// neverTypes are prefixes of media types that are never compressed. These are streams whose pieces must arrive one by
+// one, or that have a framing of their own.
 var neverTypes = []string{"text/event-stream", "multipart/", "application/grpc"}
 
 // bodyDependentFields are fields that describe the exact bytes of the body, so compression would make them wrong.
@@ -255,7 +256,7 @@ func weaken(dst []byte, h ResponseHead, i int, value []byte) []byte {
 	return append(append(append(dst, "ETag: W/"...), value...), "\r\n"...)
 }
 
-// listHas reports whether a comma-separated value has the element lower.
+// listHas reports whether the comma-separated list in value contains lower, ignoring case. lower must be in lower case.
 func listHas(value []byte, lower string) bool {
 	for item := range bytes.SplitSeq(value, []byte{','}) {
 		if equalFold(bytes.Trim(item, " \t"), lower) {

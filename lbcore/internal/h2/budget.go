@@ -9,10 +9,10 @@ import (
 // A peer can cause work at little cost to itself. Such work is paid from budgets of the connection, which refill with time.
 //
 // Cancels: MaxStreams bounds the requests that backends work on, unless the client resets each stream at once and opens
-// another (rapid reset, CVE-2023-44487). So a stream that is reset before its response pays for the part of minLife
-// that it has not lived. While this budget is spent, new streams are refused, which costs no backend anything, and the
-// open streams go on. The connection stays open, because a client whose calls time out looks the same as an attacker,
-// and must not lose its other calls.
+// another (rapid reset, CVE-2023-44487). So a stream that is reset before its response, and less than minLife after it
+// opened, costs one token for each millisecond that it falls short of minLife. While this budget is used up, new
+// streams are refused, which costs no backend anything, and the open streams go on. The connection stays open, because
+// a client whose calls time out looks the same as an attacker, and must not lose its other calls.
 //
 // A peer that has spent one of the other budgets is disconnected with ENHANCE_YOUR_CALM (RFC 9113, 10.5).
 //
@@ -28,10 +28,11 @@ import (
 // There are two more limits. A header block has bounds on its bytes and frames (CVE-2024-27316 and others, see
 // headers.go). And we read nothing from a peer while more than 64 KiB wait to be sent to it.
 const (
-	minLife      = 100 * time.Millisecond
-	cancelCost   = int64(minLife / time.Millisecond) // the tokens that a stream costs if it is reset at once
-	cancelBurst  = 500 * cancelCost                  // a browser that leaves a page resets a hundred streams at once
-	cancelRate   = 1000 * cancelCost                 // per second: 1000 streams, as many as 100 slots serve if each takes minLife
+	minLife     = 100 * time.Millisecond
+	cancelCost  = int64(minLife / time.Millisecond) // the tokens that a stream costs if it is reset at once
+	cancelBurst = 500 * cancelCost                  // a browser that leaves a page resets a hundred streams at once
+	// The refill per second pays for 1000 streams. That is the rate of 100 concurrent streams that each last minLife.
+	cancelRate   = 1000 * cancelCost
 	refusalBurst = 2000
 	refusalRate  = 10_000 // per second
 	errorBurst   = 500
@@ -62,7 +63,7 @@ func (b *budget) take(now time.Duration, n int64) bool {
 
 func (b *budget) earn(n int64) { b.tokens = min(b.tokens+n, b.burst) }
 
-// spend pays for a frame that carries nothing.
+// spend charges frameBudget for a frame without headers or body bytes. It ends the connection if that is used up.
 func (c *Conn) spend() *Error {
 	if !c.frameBudget.take(c.now, 1) {
 		return c.flood("frames", "too many empty or control frames")
@@ -70,7 +71,7 @@ func (c *Conn) spend() *Error {
 	return nil
 }
 
-// spendCancel pays for a stream that its client resets.
+// spendCancel charges cancelBudget if the client has reset s within minLife, and before its response began.
 func (c *Conn) spendCancel(s *Stream) {
 	if rest := minLife - (c.now - s.opened); rest > 0 && !s.started {
 		c.cancelBudget.take(c.now, rest.Milliseconds())
@@ -87,7 +88,7 @@ func (c *Conn) refuse(id uint32) *Error {
 	return c.spendRefusal()
 }
 
-// spendRefusal pays for a refused or reset stream that causes no work for a backend.
+// spendRefusal charges refusalBudget for a stream that was refused or reset before any backend saw it.
 func (c *Conn) spendRefusal() *Error {
 	if !c.refusalBudget.take(c.now, 1) {
 		return c.flood("resets", "too many reset streams")

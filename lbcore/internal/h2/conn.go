@@ -27,8 +27,8 @@ const (
 	MaxOut = 64 << 10
 	// maxSettings bounds the entries of one SETTINGS frame.
 	maxSettings = 64
-	// keptStreams and keptText bound the memory that a connection keeps from ended streams for new ones: their
-	// number, and the bytes of each one's head and body.
+	// A connection keeps ended streams for reuse. keptStreams bounds their number. keptText bounds the size, in bytes,
+	// of each head or body buffer that is kept.
 	keptStreams = 64
 	keptText    = 4 << 10
 	// maxInterned bounds Conn.interned: the number of entries, and the bytes of each.
@@ -46,20 +46,23 @@ type Config struct {
 	TLS bool
 	// MaxStreams is how many streams the peer may have open at once; more are refused (5.1.2).
 	MaxStreams uint32
-	// StreamWindow and ConnWindow are how many bytes of bodies the peer may send ahead, 65535 to 2^31-1. A client
-	// may send only 65535 bytes of a request before Stream.Widen, so that many requests can wait.
+	// StreamWindow and ConnWindow are our receive windows in bytes, 65535 to 2^31-1. A server's streams begin with a
+	// window of only 65535, and get StreamWindow when Stream.Widen is called. That keeps requests that wait for a
+	// backend from filling ConnWindow.
 	StreamWindow, ConnWindow int32
 	// Growth returns by how many bytes the windows of all streams together may currently exceed StreamWindow. If it is
 	// nil, windows do not grow. ConnWindow grows with the streams' windows, unless FixedConnWindow is set.
 	Growth          func() int64
 	FixedConnWindow bool
-	// RTT is the round trip to the peer. If it is 0, it is the time from Start until the peer has acknowledged our SETTINGS.
+	// RTT is the round-trip time to the peer. If it is 0, the Conn measures it as the time from Start until the peer
+	// acknowledges our SETTINGS.
 	RTT, Start time.Duration
-	// HeaderList bounds the fields of one message, in bytes. Each field counts for 32 bytes more (6.5.2).
+	// HeaderList bounds the fields of one message, in bytes. A field counts as its name and value plus 32 bytes (RFC
+	// 9113, 6.5.2).
 	HeaderList int
 }
 
-// An Error ends a connection. The peer has been told, in Out.
+// An Error ends a connection. The GOAWAY frame that tells the peer is already in Conn.Out.
 type Error struct {
 	Code   http2.ErrCode
 	Reason string
@@ -105,7 +108,7 @@ type Conn struct {
 	peer       peerSettings
 
 	pace  pace
-	fill  int  // how far streams may fill Out
+	fill  int  // streams stop writing once Out has this many bytes; see Pace
 	turns uint // how many streams Writable has returned; see fairTurns
 
 	preface        int  // bytes of the client's preface that have come
@@ -202,9 +205,9 @@ func (c *Conn) Unfinished() bool { return c.block.id != 0 }
 // MessageEnded reports whether the last frame was the end of a request or a response.
 func (c *Conn) MessageEnded() bool { return c.messageEnded && !c.Unfinished() }
 
-// Next takes the frame at the start of in. n is how many bytes it took. 0 means that it needs more bytes, at
-// most 16 KiB and a little. s is the stream that the frame has changed, or nil. After an error, the connection
-// is over.
+// Next processes the frame at the start of in, and returns its length as n. If n is 0, the frame is incomplete: call
+// Next again with more bytes. A frame has at most 16 KiB plus its header. s is the stream that the frame has changed,
+// or nil. After an error, the connection is over.
 func (c *Conn) Next(now time.Duration, in []byte) (n int, s *Stream, err *Error) {
 	c.now = now
 	if c.cfg.Server && c.preface < len(http2.ClientPreface) {
@@ -364,8 +367,8 @@ func (c *Conn) received(n int) *Error {
 	if c.recvWindow -= int64(n); c.recvWindow < 0 {
 		return c.fail(http2.ErrCodeFlowControl, "more than the connection's window")
 	}
-	// The window has shrunk, so a WINDOW_UPDATE for earlier bytes may be due now. Check here: if the new bytes have to
-	// wait for a backend, there may be no later call of credit.
+	// credit sends its WINDOW_UPDATE only when the peer's remaining window is small, and that window has just shrunk.
+	// So check again here. If the new bytes have to wait for a backend, there may be no later call of credit.
 	c.credit(0)
 	return nil
 }
@@ -467,7 +470,7 @@ func (s *Stream) wait() {
 	} // otherwise unblock queues the stream when its own window opens
 }
 
-// unblock lets a stream wait for its turn once its own window is open.
+// unblock queues a blocked stream for Conn.Writable, if the stream's own send window has room.
 func (s *Stream) unblock() {
 	if s.blocked && s.sendWindow > 0 {
 		s.queue()

@@ -1,5 +1,6 @@
-// Package h2 is the strict, sans-I/O HTTP/2 of lbcore (RFC 9113): bytes in, bytes out. On the inside, each
-// stream's messages are HTTP/1.1. So lbcore handles requests from HTTP/2 by the same code as all others.
+// Package h2 is lbcore's strict implementation of HTTP/2 (RFC 9113). It does no I/O: the caller passes bytes in and
+// takes bytes out. It translates each stream's messages to and from HTTP/1.1, so that lbcore handles HTTP/2 requests
+// with the same code as all others.
 //
 // It never reads, writes, waits, logs, starts a goroutine or looks at a clock. A [Conn] and its streams are not
 // safe for concurrent use. Frames are read by x/net/http2's Framer, header blocks by its hpack.
@@ -28,6 +29,6 @@
 //
 // # Not here
 //
-// Server push, the priorities of RFC 7540 (read and ignored), CONNECT and extended CONNECT, upgrades from HTTP/1.1 (h2c by
-// Upgrade).
+// The package does not support server push, CONNECT, extended CONNECT, or upgrades from HTTP/1.1 (h2c). It reads the
+// priorities of RFC 7540, but ignores them.
 package h2

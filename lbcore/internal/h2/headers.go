@@ -124,7 +124,8 @@ func (c *Conn) finishBlock(b *block) (*Stream, *Error) {
 	return c.onResponse(b)
 }
 
-// keepText keeps the buffer of a head's text for building the next head. The caller must copy the text before then.
+// keepText saves text's buffer for reuse, unless it is large. The next head overwrites that buffer, so the caller must
+// copy the text before then.
 func (c *Conn) keepText(text []byte) {
 	if cap(text) <= keptText {
 		c.text = text[:0]
@@ -241,8 +242,9 @@ func repairResponse(fields []hpack.HeaderField) []hpack.HeaderField {
 	})
 }
 
-// fieldsText appends all fields but the pseudo-fields, and returns the announced length of the body. Cookies become
-// one field (8.2.3).
+// fieldsText appends the regular fields to dst as HTTP/1.1 lines, and joins all cookies into one line (RFC 9113,
+// 8.2.3). It leaves out Host, TE and Content-Length, and returns the Content-Length as length, or -1. If the fields are
+// malformed, reason says why.
 func fieldsText(dst []byte, fields []hpack.HeaderField, trailers bool) (out []byte, length int64, reason string) {
 	length = -1
 	cookies := 0
@@ -260,7 +262,7 @@ func fieldsText(dst []byte, fields []hpack.HeaderField, trailers bool) (out []by
 		}
 		switch f.Name {
 		case "connection", "proxy-connection", "keep-alive", "transfer-encoding", "upgrade":
-			return nil, 0, badConnection + f.Name // 8.2.2
+			return nil, 0, badConnection + f.Name // RFC 9113, 8.2.2
 		case "te":
 			if f.Value != "trailers" {
 				return nil, 0, badTE
@@ -397,7 +399,7 @@ func requestText(dst []byte, fields []hpack.HeaderField, ended bool) (text []byt
 	}
 	target := ""
 	switch connect := *p.method == "CONNECT"; {
-	case connect && (p.scheme != nil || p.path != nil || p.authority == nil): // 8.5
+	case connect && (p.scheme != nil || p.path != nil || p.authority == nil): // RFC 9113, 8.5
 		return nil, m, badPseudo
 	case connect:
 		target = host
@@ -465,7 +467,8 @@ func responseText(dst []byte, fields []hpack.HeaderField, ended, headOnly bool) 
 		return nil, m, missing
 	}
 	status := *p.status
-	if len(status) != 3 || status[0] < '1' || status[0] > '9' || status == "101" { // 8.6
+	// HTTP/2 has no status 101 (RFC 9113, 8.6).
+	if len(status) != 3 || status[0] < '1' || status[0] > '9' || status == "101" {
 		return nil, m, badStatus
 	}
 	m.interim = status[0] == '1'

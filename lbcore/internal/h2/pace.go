@@ -20,12 +20,12 @@ const (
 type pace struct {
 	ahead int
 	since time.Duration
-	sent  uint64 // Conn.Sent at that time
+	sent  uint64 // the value of Conn.Sent at the time since
 }
 
-// Pace adapts the fill limit of Out to the speed of the link. It returns how many unsent bytes the kernel should hold,
-// and whether that number has changed. The number stops doubling once it has reached most. Call Pace before Out is
-// sent.
+// Pace adapts how far streams may fill Out to the speed of the link. Call it before Out is sent. ahead is how many
+// unsent bytes the kernel should hold, and changed says whether that differs from the last result. ahead grows by
+// doubling, but only while it is below the limit most.
 func (c *Conn) Pace(now time.Duration, most int) (ahead int, changed bool) {
 	p := &c.pace
 	if c.Sent < paceFrom {

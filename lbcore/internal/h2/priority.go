@@ -12,8 +12,8 @@ import (
 // such a response would block the others.
 const (
 	defaultUrgency = 3 // urgencies range from 0, the most urgent, to 7
-	// urgentBytes is how much of a response may be sent with more than the default urgency. Browsers give a download
-	// that begins with a click the urgency of a page, and it must not hold up everything else.
+	// After urgentBytes of its body, a response gets at most the default urgency. Browsers give a clicked download the
+	// same high urgency as a page, and such a download must not hold up everything else.
 	urgentBytes = 1 << 20
 	// One turn in fairTurns goes to the stream that has waited longest, so that no backend waits for ever.
 	fairTurns = 16

@@ -18,9 +18,9 @@ import (
 //	open ──END_STREAM from both──► closed
 //	  └────RST_STREAM of either──► closed
 type Stream struct {
-	// Owner is for the stream's user.
+	// Owner is any value that the caller wants to attach to the stream. Close clears it.
 	Owner any
-	// TooLarge says that a request's fields are beyond the limit. There is nothing to read then.
+	// TooLarge says that a request's headers exceed Config.HeaderList. Read then returns nothing.
 	TooLarge bool
 
 	c      *Conn
@@ -47,7 +47,7 @@ type Stream struct {
 
 	tuning tuning
 
-	// Our message.
+	// The remaining fields describe the message that we send.
 	urgency  uint8
 	sent     int64 // bytes of its body
 	headSent bool
@@ -118,7 +118,7 @@ func (s *Stream) assignID() {
 
 // CanOpen reports whether Open would return a stream.
 func (c *Conn) CanOpen() bool {
-	open := uint32(len(c.streams)) // each of them may still need an id
+	open := uint32(len(c.streams)) // an open stream gets its id only with its head, so reserve one for each
 	return !c.goAwayReceived && open < c.peer.streams && c.nextID+2*open < maxStreamID
 }
 
@@ -172,8 +172,8 @@ func (c *Conn) data(f *http2.DataFrame) (*Stream, *Error) {
 		c.credit(size)
 		return c.streamError(s.id, http2.ErrCodeFlowControl)
 	}
-	// Padding is never passed on, so its share of the windows is returned at once. This bypasses Stream.credit, which
-	// is for bytes that the owner has read.
+	// The owner never reads padding, so the padding's bytes are returned to the windows right here. Stream.credit is
+	// not used, since it is for bytes that the owner has read.
 	if padding := size - len(data); padding > 0 {
 		c.credit(padding)
 		if !f.StreamEnded() && !s.closeCalled {
@@ -232,7 +232,7 @@ func (s *Stream) Widen() {
 	}
 }
 
-// release gives the window of unread bytes back to the peer.
+// release discards the stream's unread bytes, and returns them to the connection's receive window.
 func (s *Stream) release() {
 	s.setGrowth(0)
 	s.c.credit(s.src.drop())
@@ -246,8 +246,8 @@ func (c *Conn) reset(f *http2.RSTStreamFrame) (*Stream, *Error) {
 	case !c.idle(f.StreamID):
 		return nil, c.spend()
 	case c.cfg.Server && f.StreamID%2 == 1 && c.lastPeer > 0:
-		// RFC 9113, 6.4 forbids this. But gRPC's C library resets a call whose deadline passes before its head is
-		// sent, and the other calls of the connection must not pay for that.
+		// RFC 9113, 6.4 forbids RST_STREAM on a stream that was never opened. But gRPC's C library sends it for a call
+		// whose deadline passes before its head is sent. Closing the connection would fail the client's other calls.
 		return nil, c.spendRefusal()
 	default:
 		return nil, c.fail(http2.ErrCodeProtocol, "RST_STREAM on a stream that is idle")
@@ -286,9 +286,9 @@ func (c *Conn) sendReset(id uint32, code http2.ErrCode) {
 	c.nextRst = (c.nextRst + 1) % resetsKept
 }
 
-// wasReset reports whether we may have reset the closed stream while frames for it were under way. Of the streams that
-// clients open, only the last ones are remembered. Towards a backend, every closed stream counts as reset, since
-// many calls may be cancelled at once, and the backend still answers some of them.
+// wasReset reports whether we may have reset the closed stream id, so that late frames for it are no error. As a
+// server, we remember only the last resetsKept resets. As a client, we treat every closed stream as reset, since many
+// calls may be cancelled together, and the backend still answers some of them.
 func (c *Conn) wasReset(id uint32) bool {
 	return !c.cfg.Server && !c.idle(id) || slices.Contains(c.resets[:], id)
 }
@@ -305,7 +305,8 @@ func (s *Stream) Close(code http2.ErrCode) {
 		s.recycle()
 		return
 	case s.sendEnded && s.c.cfg.Server:
-		s.Widen() // many clients read the response only after they have sent everything
+		// Let the client finish its upload: many clients read the response only after they have sent everything.
+		s.Widen()
 		s.c.late, s.late = append(s.c.late, s), true
 		return
 	case s.sendEnded && s.src.complete():
@@ -317,13 +318,13 @@ func (s *Stream) Close(code http2.ErrCode) {
 	s.close()
 }
 
-// Late returns how many streams wait for ResetLate. These streams have sent their whole response, but the client has
-// not ended its request. The rest of the request is not needed. It may be only END_STREAM, which a client could hold
-// back for ever.
+// Late returns how many streams wait for ResetLate. On these streams we have sent the whole response, but the client
+// has not ended its request. The rest of the request is not needed, and the client could otherwise keep them open for
+// ever.
 func (c *Conn) Late() int { return len(c.late) }
 
-// ResetLate resets the first n of the streams that Late counts, with NO_ERROR (8.1). The reset is delayed in this way
-// because some clients lose a response if a reset follows it at once.
+// ResetLate resets the n oldest of the streams that Late counts, with NO_ERROR (RFC 9113, 8.1). Close does not reset
+// them itself, because some clients lose a response if a reset follows it immediately.
 func (c *Conn) ResetLate(n int) {
 	for _, s := range c.late[:n] {
 		s.late = false
@@ -347,8 +348,8 @@ type message struct {
 
 // inbound holds a message of the peer, to be read as HTTP/1.1 text.
 type inbound struct {
-	kept    []byte // a reusable buffer for head
-	head    []byte // text that waits: the head, or the end of the body
+	kept    []byte // the reusable memory behind the field head
+	head    []byte // unread text other than the body: the head, or later the last chunk and trailers
 	body    queue
 	chunked bool
 	trailed bool  // see Stream.KeepTrailers
@@ -362,7 +363,7 @@ type inbound struct {
 // chunkFrame is the room for the framing of a chunk.
 const chunkFrame = len("ffffffff\r\n\r\n")
 
-// begin starts a message with the head in text. It is appended if an earlier head has not been read yet.
+// begin starts a message whose head is text. If interim responses are still unread, text is queued behind them.
 func (s *inbound) begin(text []byte, m message, ended bool) {
 	if len(s.head) == 0 {
 		s.kept = append(s.kept[:0], text...)
@@ -477,9 +478,10 @@ func (s *inbound) appendEnd(dst []byte) []byte {
 	return append(dst, "\r\n"...)
 }
 
-// KeepTrailers is for a message of the peer that has a Content-Length, whose HTTP/1.1 text would end with the body. It
-// makes Read go on with the trailers and an empty line, as [http1.BodyReader.ExpectTrailers] expects. If the message
-// has already ended without trailers, KeepTrailers changes nothing and returns false.
+// KeepTrailers asks for the trailers of a peer's message that has a Content-Length. HTTP/1.1 has no place for them, so
+// Read would otherwise stop after the body. After this call, Read also returns the trailers and an empty line, as
+// [http1.BodyReader.ExpectTrailers] expects. If the message has already ended without trailers, KeepTrailers changes
+// nothing and returns false.
 func (s *Stream) KeepTrailers() bool {
 	s.src.trailed = !s.src.ended || len(s.src.tail) > 0
 	return s.src.trailed
@@ -496,8 +498,8 @@ func (s *Stream) EndWith(trailers []byte) {
 	s.endIfWhole()
 }
 
-// Read fills buf with the peer's message as HTTP/1.1 text. 0 means that nothing has come, or that the message
-// has ended. The peer may then send as many bytes of the body as were read.
+// Read fills buf with the peer's message as HTTP/1.1 text. It returns 0 if nothing has come, or if the message has
+// ended. The body bytes that it returns are credited to the peer's flow-control windows.
 func (s *Stream) Read(now time.Duration, buf []byte) int {
 	n, body := s.src.read(buf)
 	if body > 0 {
@@ -711,8 +713,8 @@ func (s *Stream) lengthKnown() bool {
 	return s.req.Body.Kind == http1.Length
 }
 
-// endIfWhole ends our message if its whole body has been sent. It sends the trailers, or else an empty DATA frame.
-// Neither counts against a window. It does not wait for room in Out either, since each stream adds this only once.
+// endIfWhole ends our message if its whole body has been sent. It sends the trailers, or else an empty DATA frame. Flow
+// control applies to neither. endIfWhole does not wait for room in Out, since a stream ends only once.
 func (s *Stream) endIfWhole() {
 	bodySent := s.started && s.body.Done()
 	alreadyEnded := s.sendEnded || s.closed

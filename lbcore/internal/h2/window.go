@@ -54,7 +54,8 @@ func (s *Stream) mostGrowth() int64 {
 	return max(0, all-others) / 2
 }
 
-// setGrowth changes the windows of the stream and its connection alike. A window shrinks by withholding credit.
+// setGrowth sets by how much the stream's window exceeds Config.StreamWindow. The connection's window changes by the
+// same amount, unless it is fixed. A window cannot be taken back, so it shrinks through smaller WINDOW_UPDATEs.
 func (s *Stream) setGrowth(growth int64) {
 	c := s.c
 	more := growth - s.tuning.growth

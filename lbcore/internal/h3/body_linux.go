@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// lingerTime and lingerBytes bound how long, and how much, an upload is read after its response.
+// If a response is sent before its upload has ended, the rest of the upload is read and discarded. That stops after
+// lingerTime or after lingerBytes, whichever comes first.
 const (
 	lingerTime  = 5 * time.Second
 	lingerBytes = 16 << 20
@@ -27,7 +28,8 @@ type requestBody struct {
 	err       error
 	lingering sync.Once
 	closed    atomic.Bool
-	ended     atomic.Bool // err is set; unlike err, this can be read while a blocked Read holds the lock
+	// ended says that err is set. Unlike err, it can be read while a blocked Read holds the lock.
+	ended atomic.Bool
 }
 
 func (b *requestBody) Read(p []byte) (n int, err error) {

@@ -8,14 +8,15 @@ import (
 	"github.com/quic-go/quic-go/http3"
 )
 
-// Closing a QUIC connection destroys what is under way, and in most clients also what has arrived but was not read yet.
-// So the client should close it. The server does so only when the client has long been quiet.
+// Closing a QUIC connection discards the data in flight. Most clients also discard data that they have received but not
+// read yet. So the server leaves the closing to the client, unless the client has been quiet for a long time.
 const (
 	// firstRequestWait, plus three round trips, is how long a new client has to send its first request before it gets a
 	// GOAWAY.
 	firstRequestWait = time.Second
 	// A connection is quiet if it has moved fewer than quietBytes during quietTime. After a response of largeResponse
-	// bytes or more, the connection also stays open for the client's timeout, so that the client can read the response.
+	// bytes or more, even a quiet connection stays open for the length of the client timeout, so that the client has
+	// time to read the response.
 	quietTime     = 5 * time.Second
 	quietBytes    = 1 << 10
 	largeResponse = 64 << 10

@@ -25,7 +25,8 @@ var (
 	errRetired        = errors.New("the server has retired")
 )
 
-// handshakeKey is the context key of the function that stops counting a connection's handshake.
+// handshakeKey is a key in a connection's context. Its value is the function that endHandshake calls to take the
+// connection out of Server.handshakes.
 type handshakeKey struct{}
 
 func (s *Server) needsRetry(net.Addr) bool { return s.handshakes.Load() >= retryFrom }
@@ -65,7 +66,7 @@ func (s *Server) countHandshake(n int64) {
 // refuse their clients.
 func (s *Server) awaitHandshakes() {
 	if !s.refusing.Load() {
-		// Still admit the clients whose packets were read already, or that were sent a Retry.
+		// Keep admitting clients for a moment. Some have had their first packet read already, or are answering a Retry.
 		time.Sleep(closeTime)
 		s.refusing.Store(true)
 	}

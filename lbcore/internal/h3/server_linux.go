@@ -38,7 +38,7 @@ type Config struct {
 	Socket *net.UDPConn
 	// Node is part of the connection ids, so that packets can be forwarded to the node that has the connection.
 	Node [4]byte
-	// Secret is the same on all nodes that clients may find at an address: see resetKey.
+	// Secret must be the same on all nodes that may serve one address: see resetKey.
 	Secret []byte
 	// Settings returns the settings for a new connection.
 	Settings func() Settings
@@ -46,7 +46,7 @@ type Config struct {
 	Open func(*Client) (*net.UnixConn, error)
 	// Arriving counts the clients from their first packet until Open has returned. Servers may share it.
 	Arriving *atomic.Int64
-	// HandshakeFailed, if it is set, gets the error that the handshake would have had over TCP.
+	// HandshakeFailed, if it is set, is called when a handshake fails. err has the form that TLS over TCP would give.
 	HandshakeFailed func(from netip.AddrPort, err error)
 	// While MemoryLow returns true, fewer handshakes may be under way. While Paused returns true, the first packets of
 	// new clients are dropped, so those clients try again.
@@ -222,8 +222,8 @@ func (s *Server) Retire(succeeded bool) {
 	}()
 }
 
-// Close ends all connections, and tells the clients. Responses that the core has given already get a moment to
-// arrive.
+// Close ends all connections, and tells the clients. It first waits up to closeTime for responses that are still on
+// their way.
 func (s *Server) Close() {
 	s.listener.Close()
 	s.mu.Lock()
@@ -240,7 +240,7 @@ func (s *Server) Close() {
 	s.end()
 }
 
-// busy reports whether a client may still wait for something.
+// busy reports whether any request is in flight, or any response has ended less than closeGrace ago.
 func (s *Server) busy() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
