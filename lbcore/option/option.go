@@ -1,6 +1,7 @@
-// Package option declares the timeouts and limits of pools and frontends, in types that go unchanged from Tandem's configuration
-// file to lbcore. The tags of a field give its key in the file, its default and bounds there, and its name in the JSON
-// between processes. A frontend's key with the tag only:"http" is refused in other modes.
+// Package option declares the timeouts and limits of pools and frontends. The same structs serve Tandem's configuration
+// file and lbcore. A field's tags give its key in the file (toml), its default and bounds there (default, min, max),
+// and its name in the JSON that processes exchange (json). A key tagged only:"http" is refused in a frontend whose mode
+// is not HTTP.
 //
 // A sender that does not know a field, such as an older version of Tandem, leaves the field zero. So zero must either
 // select the behaviour that lbcore had without the field, or lie below the field's lower bound, in which case
@@ -11,9 +12,9 @@ import "time"
 
 // PoolTimeouts bound the phases of a backend connection. Zero means the default.
 type PoolTimeouts struct {
-	// Connect bounds the TCP and TLS handshakes. A request that can switch to another backend does so much earlier. For
-	// requests that cannot switch, the default is long enough for TCP's retransmissions to bridge any pause that is too
-	// short to mark the backend as down.
+	// Connect bounds the TCP and TLS handshakes. A request that can switch to another backend does so long before this
+	// timeout. The long default is for the requests that cannot switch: it lets TCP's retransmissions outlast any
+	// outage that is too short to mark the backend as down.
 	Connect time.Duration `json:"connect_timeout" toml:"connect_timeout" default:"20s" min:"10ms" max:"1m"`
 	// Server bounds the wait for the head of the response, and each later wait for more of its body. When it expires,
 	// the client gets a 504 or a truncated response.
@@ -25,18 +26,22 @@ type PoolTimeouts struct {
 
 // Limits bound one request. The zero value means the defaults.
 type Limits struct {
-	// Head bounds request line and header fields together, in bytes. A request with more is answered with 431,
-	// or with 414 if the request line alone is longer. Head bounds the heads of responses as well (502). 1024 to 65535.
+	// Head bounds the request line and the header fields together, from 1024 to 65535 bytes. A larger request gets
+	// status 431, or 414 if its request line alone is too long. If the head of a response exceeds the limit, the client
+	// gets a 502.
 	Head int `json:"max_head" toml:"max_header_bytes" default:"16384" min:"1024" max:"65535" only:"http"`
 	// Body bounds a request body, in bytes. A larger one is answered with 413. 0 means no limit.
 	Body int64 `json:"max_body" toml:"max_body_bytes" default:"0" min:"0" max:"1099511627776" only:"http"`
 	// MinRate is the lowest rate, in bytes per second, at which a client may send a body or read a response. The rate
 	// is averaged over the time in which the proxy waits for the client. Without this limit, a client could hold a
-	// connection for ever by sending a byte now and then. A client may fall behind the rate by the duration
-	// FrontendTimeouts.Client. MinRate is at most 1 MiB. For lbcore, 0 means lbcore.DefaultMinRate and -1 means no
-	// limit. In the configuration file and in the JSON between processes, 0 means no limit.
+	// connection for ever by sending a byte now and then. FrontendTimeouts.Client is the grace period by which a client
+	// may lag behind the rate.
+	//
+	// The maximum is 1 MiB per second. For lbcore, 0 means lbcore.DefaultMinRate and -1 means no limit. In the
+	// configuration file and in the JSON between processes, 0 means no limit.
 	MinRate int `json:"min_rate" toml:"min_rate" default:"128" min:"0" max:"1048576" only:"http"`
-	// Fields bounds the number of header fields of a request (431) and of a response (502). At most 1000.
+	// Fields bounds the number of header fields, and is at most 1000. The client gets a 431 if its request has more,
+	// and a 502 if the response has more.
 	Fields int `json:"max_fields,omitempty" toml:"max_header_fields" default:"100" min:"16" max:"1000" only:"http"`
 }
 
@@ -54,11 +59,11 @@ type FrontendTimeouts struct {
 	Idle time.Duration `json:"idle_timeout" toml:"idle_timeout" default:"60s" min:"100ms" max:"24h"`
 	// Client bounds each wait for the client to send more of a body or to take more of a response.
 	Client time.Duration `json:"client_timeout" toml:"client_timeout" default:"30s" min:"100ms" max:"24h" only:"http"`
-	// HalfClose is how long a client that closed its sending side may still wait for its response to begin.
-	// It does not apply to a request that is not safe to repeat, such as a POST, if its client closes while it is queued.
+	// HalfClose is how long a client that has closed its sending side may still wait for its response to begin. There
+	// is one exception: a request that is unsafe to repeat, such as a POST, is exempt if it was queued when its client
+	// closed.
 	HalfClose time.Duration `json:"half_close_timeout" toml:"half_close_timeout" default:"2s" min:"10ms" max:"24h" only:"http"`
-	// Tunnel bounds the time without traffic in either direction; then the connection is closed.
-	// It is for connections of lbcore.ModeTCP or upgraded to another protocol, and for gRPC calls whose client may
-	// still send.
+	// Tunnel closes a connection that has had no traffic in either direction for this long. It applies to connections
+	// in lbcore.ModeTCP, to connections upgraded to another protocol, and to gRPC calls whose client may still send.
 	Tunnel time.Duration `json:"tunnel_timeout" toml:"tunnel_timeout" default:"1h" min:"100ms" max:"168h"`
 }

@@ -36,7 +36,7 @@ type digestKey = [sha256.Size]byte
 type Checker struct {
 	key     [32]byte // random key for digest, so that the cached digests alone reveal nothing about the passwords
 	workers int
-	rest    float64 // after a comparison, a worker rests for this multiple of its duration
+	rest    float64 // a worker sleeps this many times as long as its last comparison took, to limit CPU use
 	fits    func(hash, password string) bool
 
 	cache             sync.RWMutex
@@ -47,8 +47,8 @@ type Checker struct {
 	running int // number of worker goroutines that are running
 }
 
-// NewChecker returns a Checker whose comparisons use at most that many processors on average, such as 0.25. It has
-// goroutines only while it has work.
+// NewChecker returns a Checker that limits its average CPU use to the given number of processors, which may be a
+// fraction such as 0.25. It has goroutines only while it has work.
 func NewChecker(processors float64) *Checker {
 	processors = max(processors, 0.01)
 	workers := math.Ceil(processors)
@@ -57,7 +57,8 @@ func NewChecker(processors float64) *Checker {
 	return c
 }
 
-// Remembered reports whether the password has been found to be the user's before. It is fast, and does not allocate.
+// Remembered reports whether the cache of correct passwords has this password for the named user. It is fast, and does
+// not allocate.
 func (c *Checker) Remembered(users *Users, name, password []byte) bool {
 	if len(password) > maxLength {
 		return false
@@ -100,8 +101,8 @@ func (c *Checker) Check(ctx context.Context, users *Users, source netip.Addr, na
 	}
 }
 
-// Start is Check without the wait. It calls done once, on any goroutine and possibly before it returns. done must not
-// block.
+// Start is the asynchronous form of Check. It calls done exactly once, on any goroutine, possibly before Start returns.
+// done must not block.
 func (c *Checker) Start(users *Users, source netip.Addr, name, password string, done func(Verdict)) {
 	switch {
 	case len(password) > maxLength:

@@ -24,21 +24,22 @@ type attempt struct {
 	done   func(Verdict)
 
 	source netip.Prefix
-	rank   int // how many attempts its source had made before
+	rank   int // how many attempts the source had made before this one; lower ranks go first
 	since  time.Time
 }
 
 // queue orders attempts so that sources with few attempts go first. It has no clock and no lock.
 type queue struct {
-	waiting  []*attempt // by rank, and then by age
+	waiting  []*attempt // sorted by rank; within a rank, the oldest comes first
 	attempts map[netip.Prefix]int
 	resetAt  time.Time
 }
 
-// sourceOf treats an IPv6 network as one source, since one host may use all of its addresses.
+// sourceOf returns the source under which a client's attempts are counted: its IPv4 address, or its IPv6 /64, since one
+// host may use all addresses of that network.
 func sourceOf(a netip.Addr) netip.Prefix {
 	a = a.Unmap()
-	p, _ := a.Prefix(min(a.BitLen(), 64)) // the length is valid
+	p, _ := a.Prefix(min(a.BitLen(), 64)) // cannot fail, since the length never exceeds a.BitLen()
 	return p
 }
 

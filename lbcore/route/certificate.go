@@ -60,7 +60,8 @@ func slashedName(name pkix.Name) string {
 	return escapeControls(out.String())
 }
 
-// valueText returns the value of an attribute. One that is no text is written as in RFC 4514, 2.4: as # and its DER in hex.
+// valueText returns the value of an attribute as text. A value that is not a string is written as "#" followed by its
+// DER encoding in hex (RFC 4514, 2.4).
 func valueText(value any) string {
 	if text, ok := value.(string); ok {
 		return text
@@ -100,7 +101,8 @@ var attributeNames = map[string]string{
 	"0.9.2342.19200300.100.1.1": "UID", "0.9.2342.19200300.100.1.25": "DC", "1.2.840.113549.1.9.1": "emailAddress",
 }
 
-// rawAttributeSET is a set of attributes whose values are not decoded yet. Package asn1 needs the end of that name.
+// rawAttributeSET is a set of attributes whose values are not decoded yet. The type's name must end in "SET", which
+// makes package asn1 parse it as a SET OF.
 type rawAttributeSET []struct {
 	Type  asn1.ObjectIdentifier
 	Value asn1.RawValue
@@ -148,7 +150,8 @@ func escapeAttribute(s string) string {
 	return s
 }
 
-// escapeBytes escapes the bytes of s that are not printable ASCII, and those that occur in the string also.
+// escapeBytes writes each byte of s that is not printable ASCII as a backslash and two hexadecimal digits. The argument
+// also lists further bytes to escape.
 func escapeBytes(s, also string) string {
 	var out []byte
 	for _, c := range []byte(s) {
@@ -194,7 +197,8 @@ func (c *Certificate) hasSAN(want string) bool {
 	return false
 }
 
-// hasFingerprint ignores case and colons, so that the output of openssl will do.
+// hasFingerprint reports whether want is c's fingerprint. It ignores case and colons, so that want can be pasted from
+// the output of openssl.
 func (c *Certificate) hasFingerprint(want string) bool {
 	rest := c.Fingerprint
 	for part := range strings.SplitSeq(want, ":") {
@@ -225,7 +229,8 @@ func (c *checker) certificate() {
 	})
 }
 
-// isDistinguishedName refuses other notations, such as "/CN=ann" and "CN=ann, O=Example", which would never fit.
+// isDistinguishedName reports whether s is in the notation of Certificate.Subject. Other notations, such as "/CN=ann"
+// and "CN=ann, O=Example", would never match a certificate.
 func isDistinguishedName(s string) bool {
 	plain := strings.NewReplacer(`\\`, "_", `\,`, "_", `\+`, "_", "+", ",").Replace(s)
 	for attribute := range strings.SplitSeq(plain, ",") {

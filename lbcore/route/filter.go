@@ -51,7 +51,8 @@ type Filter struct {
 
 	RequireBackends []Required `json:"require_backends,omitempty"` // requests get a 503 unless all of these are met
 
-	// These headers are set to values with placeholders, in the notation of HAProxy's log-format.
+	// FormatRequest and FormatResponse list headers to set, each as a name and a value. The values may contain
+	// placeholders in the notation of HAProxy's log-format.
 	FormatRequest  [][2]string `json:"format_request_headers,omitempty" toml:"format_request_headers" max:"64"`
 	FormatResponse [][2]string `json:"format_response_headers,omitempty" toml:"format_response_headers" max:"64"`
 
@@ -80,10 +81,9 @@ type Required struct {
 	Count int    `json:"count"`
 }
 
-// AppliesTo reports whether f.Pools lets the filter apply to the requests of rule r. A nil r stands for the requests
-// that fit no rule, and pool is the frontend's pool. For a rule that splits its requests, one listed pool is enough
-// (but see [Filter.SkippedShares]). A rule that responds or redirects has no pool, so it passes only if f.Pools is
-// empty.
+// AppliesTo reports whether f.Pools lets the filter apply to the requests of rule r. That is always so if f.Pools is
+// empty. Otherwise r must forward to at least one pool in f.Pools (for a split, see also [Filter.SkippedShares]). A nil
+// r stands for the requests that fit no rule. pool is the frontend's default pool.
 func (f *Filter) AppliesTo(r *Rule, pool string) bool {
 	switch {
 	case len(f.Pools) == 0:
@@ -224,7 +224,7 @@ func (f *Filter) protects() bool {
 	return f.guards() || f.HasCORS() || changesRequest
 }
 
-// effects is [Filter.Effects] without the conditions on the response.
+// effects describes each thing that the filter does. [Filter.Effects] adds the conditions on the response and the user.
 func (f *Filter) effects() []string {
 	all := []string{}
 	add := func(on bool, format string, args ...any) {
@@ -285,7 +285,7 @@ type Filters struct {
 
 	signInRules []rule // each filter's conditions on sign-in headers, which are left out of rules; see AfterSignIn
 	afterSignIn uint64
-	byPresence  uint64 // the filters that also fit a client that forges sign-in headers; see DeniesForPresence
+	byPresence  uint64 // bit i is set if DeniesForPresence is true for filter i; see MatchSignIn
 }
 
 // CompileFilters makes Filters. The error has all [Problem]s of all filters.
@@ -310,7 +310,7 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 		names := signInHeaders(filters, !f.actsBeforeSignIn())
 		guard := siteWide.IsGuardFilter(&f)
 		if guard {
-			names = nil // a guard against forgery looks at what the client sent, so it waits for no sign-in service
+			names = nil // this filter looks for forged headers, so it need not wait for the sign-in service
 		}
 		before, after := names.split(f.Rule)
 		t.rules, t.signInRules = append(t.rules, newRule(&before)), append(t.signInRules, newRule(&after))
@@ -338,10 +338,12 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 	return t, nil
 }
 
-// Match returns the filters that apply to the request: bit i stands for filter i. ok is false if the request must
-// be refused, because some readings of its path fit a filter that protects and others do not. Any other filter
-// applies if one reading fits. A filter that can refuse a client also fits its paths in other letter case, and with or
-// without a final slash. Match allocates nothing.
+// Match returns the filters that apply to the request: bit i stands for filter i. It allocates nothing.
+//
+// Servers may read a path in several ways (see the package comment), and a filter applies if it fits any of these
+// readings. ok is false if the request must be refused: its path has a dot segment, or a filter that protects (see
+// Filter.protects) fits only some of the readings. A filter that can refuse a client also fits its paths in other
+// letter case, and with or without a final slash.
 func (t *Filters) Match(r *Request, s *Scratch) (set uint64, ok bool) {
 	s.host = plainHost(s.host[:0], r.Host)
 	if t.byPath == 0 || len(r.Path) == 0 || r.Path[0] != '/' {

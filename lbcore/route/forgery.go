@@ -6,10 +6,11 @@ import (
 	"slices"
 )
 
-// A rule or filter may refuse requests merely because they have a header that a sign-in service sets. Its author may
-// mean the users for whom the service sets the header, or the clients that forge it, so both are refused. There is one
-// exception. If refusing the users would certainly lock every user out of the whole site, only the forgers can be
-// meant. Such a rule or filter is a "guard against forgery", and sees only the headers that the client sent.
+// A rule or filter may refuse every request that has a header which a sign-in service sets. It may be meant for the
+// users for whom the service sets the header, or for clients that forge the header. Normally both are refused.
+//
+// But if that would certainly lock every user out of the whole site, only the forgers can be meant. Such a rule or
+// filter is called a "guard against forgery", and sees only the headers that the client sent.
 
 // userHeaders are the headers that sign-in services are known to set for every user. They are listed one by one because
 // a pattern would be wrong: X-Blocked-User also ends in "User", but is not set for every user.
@@ -21,8 +22,8 @@ var userHeaders = IdentityHeaders{
 // wildcardRegex matches the usual ways to write "any value" as a regular expression.
 var wildcardRegex = regexp.MustCompile(`^\^?(\.|\.[*+]\$?)?$`)
 
-// TestedForPresence returns the headers in names on which r has conditions, provided that these conditions only test
-// for presence. The result is empty if r compares the value of such a header, or has a negated condition on one.
+// TestedForPresence returns the headers in names that r requires to be present, with any value. It returns nil if r has
+// another kind of condition on a header in names: a comparison of its value, or a negated condition.
 func (names IdentityHeaders) TestedForPresence(r *Rule) (tested []string) {
 	_, on := names.split(*r)
 	if len(on.NotHeaders) > 0 {
@@ -60,8 +61,8 @@ func (names IdentityHeaders) fitEveryUser(r *Rule) bool {
 	return len(tested) > 0 && known && names.fitsAll(*r)
 }
 
-// SiteWideHeadersOf returns the headers of those sign-in services that protect the whole frontend. Some paths may be
-// exempt, as the service's own pages must be.
+// SiteWideHeadersOf returns the headers set by the sign-in services that protect the whole frontend. A service still
+// counts if its filter exempts some paths, since the service's own pages have to be exempt.
 func SiteWideHeadersOf(filters []Filter) IdentityHeaders {
 	all := SignInHeadersOf(filters)
 	return SignInHeadersOf(slices.DeleteFunc(slices.Clone(filters), func(f Filter) bool {
@@ -70,8 +71,8 @@ func SiteWideHeadersOf(filters []Filter) IdentityHeaders {
 	}))
 }
 
-// IsGuardRule reports whether r, if it is the first rule, is a guard against forgery: it refuses only the clients that
-// send one of the headers in names themselves.
+// IsGuardRule reports whether r is a guard against forgery, which refuses only the clients that send one of the headers
+// in names themselves. It assumes that r is the first rule.
 func (names IdentityHeaders) IsGuardRule(r *Rule) bool { return r.refuses() && names.fitEveryUser(r) }
 
 // IsGuardFilter reports whether f is a guard against forgery: it refuses only the clients that send one of the headers

@@ -52,14 +52,15 @@ func (s *Scratch) readings(path []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
-// guards reports whether the rule keeps some requests from the backends.
+// guards reports whether the rule protects the backends: it refuses requests, redirects clients because of who they
+// are, or forwards subject to a password, a limit or attached filters.
 func (r *Rule) guards() bool {
 	restricts := r.Auth != "" || r.Rate != nil || r.BodyLimit > 0 || len(r.Filters) > 0
 	return r.refuses() || r.turnsAway() || r.forwards() && restricts
 }
 
-// turnsAway reports whether the rule redirects clients because of who they are, for example to a page for signing in. Any
-// other redirect is routing.
+// turnsAway reports whether the rule redirects clients because of who they are, for example to a page for signing in.
+// Such a redirect counts as a protection, and other redirects do not.
 func (r *Rule) turnsAway() bool {
 	who := len(r.Sources) + len(r.NotSources) + len(r.NotHeaders) + len(r.NotSubjects) + len(r.NotIssuers) + len(r.NotSANs) + len(r.NotFingerprints)
 	return r.Redirect != "" && who > 0 && r.ReplacePrefix+r.Rewrite == ""
@@ -83,9 +84,9 @@ func (f *Filter) guards() bool {
 	return f.Auth != "" || f.ForwardAuth != nil || f.Rate != nil || f.KeyRate != nil || len(f.Allow)+len(f.Deny) > 0
 }
 
-// newGap returns the gap of a rule: the paths that the rule's negated conditions exclude, and so leave to later rules.
-// If a later rule protects those paths, this rule must not forward their other spellings, which would bypass the
-// protection.
+// newGap returns a guard for the rule's "gap": the paths that its negated conditions exclude, and so leave to later
+// rules. For example, a rule that excludes /admin still fits /ADMIN. If a later rule protects /admin, forwarding /ADMIN
+// would bypass that protection.
 func newGap(c rule, index int) guard {
 	g := newGuard(newRule(&Rule{Paths: c.NotPaths, Prefixes: c.NotPrefixes, Regex: c.NotRegex}), index)
 	g.others = *c.withoutPaths()
@@ -143,10 +144,10 @@ func (t *Table) HasGuards() bool { return len(t.guards)+len(t.gaps) > 0 }
 // the request's path in other letter case, or with a final slash added or removed, or fits the path to which rule i
 // rewrites the request. i is the result of the last Match with s.
 //
-// If one of these rules refuses or redirects, follows is that rule, and it replaces rule i. follows is -1 if the
-// frontend has no pool and no rule takes the path in its other spelling. Otherwise follows is i, and the request must
-// also meet Auth, Rate, BodyLimit and Filters of the rules listed in also. Protect allocates only if it finds such
-// rules.
+// The result follows is the rule that handles the request. It is normally i, and the request must then meet Auth, Rate,
+// BodyLimit and Filters of the rules in the result also. But if one of the rules found refuses or redirects, follows is
+// that rule. follows is -1 if the frontend has no pool and another spelling of the path fits no rule. Protect allocates
+// only if it finds a rule.
 func (t *Table) Protect(i int, r *Request, s *Scratch) (follows int, also []int) {
 	if !t.HasGuards() || len(r.Path) == 0 || r.Path[0] != '/' || i >= 0 && !t.rules[i].forwards() {
 		return i, nil
@@ -156,7 +157,7 @@ func (t *Table) Protect(i int, r *Request, s *Scratch) (follows int, also []int)
 		t.eachProtection(r, s.host, path, folded, i, routed, func(k int, _ *guard) { also = append(also, k) })
 	}
 	if i >= 0 && t.Rewrites(i) {
-		s.sent, _ = t.AppendPath(s.sent[:0], i, r, s) // if it fails, the request is refused anyway
+		s.sent, _ = t.AppendPath(s.sent[:0], i, r, s) // on failure, the request is refused anyway
 		if !bytes.Equal(s.sent, r.Path) {
 			for path, folded := range s.readings(s.sent) {
 				t.eachProtection(r, s.host, path, folded, i, false, func(k int, by *guard) {
@@ -176,10 +177,12 @@ func (t *Table) Protect(i int, r *Request, s *Scratch) (follows int, also []int)
 	return i, slices.Compact(also)
 }
 
-// eachProtection calls found for each rule that protects one reading of a path, except for own, the rule that the
-// request matched. found also gets the guard or gap that covers the path. If a rule forwards exactly this path, the
-// guards after that rule do not apply. routed says that Match has already seen this very path, and that the path is in
-// lower case and has no final slash.
+// eachProtection calls found for each rule that protects path, with the guard or gap that covers the path. It skips
+// own, the rule that the request matched. It also skips the guards that come after a rule which forwards exactly this
+// path.
+//
+// folded is path after foldCase. routed allows a shortcut: it says that Match has already tried this very path, and
+// that the path is in lower case and has no final slash.
 func (t *Table) eachProtection(r *Request, host, path, folded []byte, own int, routed bool, found func(rule int, by *guard)) {
 	var gap *guard
 	for k := range t.gaps {
@@ -188,8 +191,8 @@ func (t *Table) eachProtection(r *Request, host, path, folded []byte, own int, r
 			break
 		}
 	}
-	// The path lies in a gap, so it may fall through to a later rule that protects all paths, or to the refusal of
-	// requests that fit no rule.
+	// An earlier rule excludes this path, or another spelling of it. So the path may fall through to a later rule that
+	// protects all paths, or be refused because it fits no rule.
 	if gap != nil {
 		switch k := t.firstBesideGaps(r, host, path, folded); {
 		case k == own:
@@ -220,8 +223,8 @@ func (t *Table) eachProtection(r *Request, host, path, folded []byte, own int, r
 	})
 }
 
-// firstBesideGaps is like [Table.first], but skips each rule whose gap covers the path, that is, whose negated
-// conditions exclude another spelling of it.
+// firstBesideGaps returns the first rule that fits the request, like [Table.first]. But it skips a rule whose negated
+// conditions exclude another spelling of the path (see newGap).
 func (t *Table) firstBesideGaps(r *Request, host, path, folded []byte) int {
 	for k := t.first(r, host, path); k >= 0 && k < len(t.rules); k++ {
 		excludes := func(g guard) bool { return g.index == k && g.coversPath(path, folded) }

@@ -7,8 +7,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/logformat"
 )
 
-// ReadsUser reports whether a condition is about the user. [Filters.Match] leaves such conditions to [Filter.MatchesUser],
-// since the user is known only after passwords and sign-in services.
+// ReadsUser reports whether f has a condition on the user's name. [Filters.Match] leaves such conditions to
+// [Filter.MatchesUser], since the name is known only after the password check or the sign-in service's answer.
 func (f *Filter) ReadsUser() bool { return len(f.Users)+len(f.NotUsers) > 0 }
 
 // MatchesUser applies Users and NotUsers. user is "" if there is none.
@@ -52,8 +52,9 @@ func (f *Filter) userCondition() string {
 // IdentityHeaders are the names of request headers that say who the client is. No client may send them.
 type IdentityHeaders []string
 
-// IdentityHeadersOf returns the headers that filters set from the certificate or the user. Authorization and Cookie are
-// left out: a client proves who it is with these, and needs them where the filter does not apply.
+// IdentityHeadersOf returns the request headers that filters fill from the client's certificate or the user's name. It
+// leaves out Authorization and Cookie, because clients must be able to send their own credentials in requests to which
+// the filter does not apply.
 func IdentityHeadersOf(filters []Filter) (names IdentityHeaders) {
 	for i := range filters {
 		for _, h := range filters[i].FormatRequest {

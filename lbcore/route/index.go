@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// index finds the rules that may fit a request without looking at all of them. Each rule is listed under its hosts or
-// under its paths, whichever it shares with fewer other rules, or in rest if it has neither. All lists keep the order
-// of the rules.
+// index finds the rules that may fit a request without trying all of them. Each rule is listed either under its hosts
+// or under its paths; newIndex picks the kind of key that fewer other rules share. A rule that can be looked up by
+// neither is listed in rest. All lists keep the order of the rules.
 type index struct {
 	hosts    map[string][]int32 // exact names
 	domains  map[string][]int32 // wildcard hosts, by what follows the "*", such as ".example.com"
@@ -91,7 +91,7 @@ func (x *index) byPath(r *rule, n int32) {
 	}
 }
 
-// put adds a rule under a key once.
+// put appends the rule index n to m[key], unless it is already the last item there.
 func put(m map[string][]int32, key []byte, n int32) {
 	if l := m[string(key)]; len(l) == 0 || l[len(l)-1] != n {
 		m[string(key)] = append(l, n)

@@ -12,8 +12,8 @@ import (
 // MaxNetworks bounds each list of networks.
 const MaxNetworks = 1_000_000
 
-// Networks is a set of networks, ready for use: looking an address up takes at most one step for each of its bytes,
-// however many there are. It is immutable; the zero value holds nothing.
+// Networks is an immutable set of IP networks. A lookup takes at most one step per byte of the address, however many
+// networks the set has. The zero value is empty.
 type Networks struct{ trie *bart.LiteFrozen }
 
 // NewNetworks makes a set of valid prefixes, which may overlap.
@@ -83,7 +83,7 @@ func (c *checker) networks(key string, list []netip.Prefix) {
 	}
 }
 
-// maxNamed bounds the networks that a message names.
+// maxNamed is the most networks that joinNetworks lists. It only counts the rest.
 const maxNamed = 10
 
 func joinNetworks(list []netip.Prefix, separator string) string {

@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// ambiguity is something in a path that servers read in different ways, as bits.
+// ambiguity is a bit set of the features of a path that servers interpret in different ways.
 type ambiguity uint8
 
 const (
 	oddSlash  ambiguity = 1 << iota // "%2F" or "\"
 	oddDouble                       // "%25" before two hexadecimal digits
-	oddEarly                        // ";" together with oddSlash or oddDouble: the server drops parameters before it decodes
+	oddEarly                        // ";" with oddSlash or oddDouble: a server may drop parameters before it decodes
 	oddParam                        // ";"
 	oddMerge                        // "//"
 	ambiguities
@@ -108,8 +108,9 @@ func EscapeStrayPercent(target []byte) []byte {
 	return append(out, target[copied:]...)
 }
 
-// RemoveSingleDots returns a request target without the segments of its path that are ".", as apt sends them. If there
-// is none, it returns target itself. Escaped dots and ".." stay. A proxy should both match and forward the result.
+// RemoveSingleDots removes the "." segments from the path of a request target. Some clients, such as apt, send such
+// segments. If there is none, it returns target itself. Escaped dots and ".." stay. A proxy should both match and
+// forward the result.
 func RemoveSingleDots(target []byte) []byte {
 	path, _, _ := bytes.Cut(target, []byte("?"))
 	if !bytes.Contains(path, []byte("/./")) && !bytes.HasSuffix(path, []byte("/.")) {
@@ -143,8 +144,8 @@ func unhex(c byte) byte {
 	}
 }
 
-// interpret appends a literal path as a server would read it that applies the transformations selected by how. tmp is a
-// scratch buffer, which is returned for reuse.
+// interpret appends to dst one way in which a server may read path, which must come from literal. Each bit in how
+// selects a transformation, such as merging slashes. tmp is a scratch buffer, which is returned for reuse.
 func interpret(dst, tmp, path []byte, how ambiguity) (out, scratch []byte) {
 	dst = append(dst, path...)
 	if how&oddEarly != 0 {
@@ -304,8 +305,8 @@ func rawLength(path []byte, n int) int {
 	return i
 }
 
-// oneSlash makes the text from index from on begin with a single slash, since some programs read "//" as the
-// start of a host name.
+// oneSlash collapses the slashes at the start of b[from:] into one, since some programs read "//" as the start of a
+// host name.
 func oneSlash(b []byte, from int) []byte {
 	n := from
 	for n+1 < len(b) && b[n] == '/' && b[n+1] == '/' {
@@ -332,9 +333,9 @@ func isPath(c byte) bool {
 	return '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || strings.IndexByte("/-._~!$&'()*+,;=:@", c) >= 0
 }
 
-// AppendLocation appends the target to which rule i redirects the request. The request must have matched that rule
-// in the last Match with s. ok is false if the request names no host, or for the same reason
-// as in AppendPath.
+// AppendLocation appends the target to which rule i redirects the request. The request must have matched that rule in
+// the last Match with s. ok is false if the target needs a host and the request names none, or if the rewritten path
+// would have a dot segment.
 func (t *Table) AppendLocation(dst []byte, i int, r *Request, s *Scratch) (out []byte, ok bool) {
 	from := len(dst)
 	for rest := t.rules[i].Redirect; rest != ""; {

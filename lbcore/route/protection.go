@@ -7,9 +7,10 @@ import (
 	"strings"
 )
 
-// CompileFor is [Compile] for a frontend with the given default pool, which is "" if the frontend has none. If the
-// readings of a path match different rules, the table refuses the path only if those rules protect it differently.
-// Otherwise the request follows the rule that matches the path as it is written.
+// CompileFor is [Compile] for a frontend with the given default pool, which is "" if the frontend has none. Its table
+// is more lenient with a path that servers read in different ways. If the readings match different rules, it refuses
+// the path only if those rules protect it differently. Otherwise the request follows the rule that matches the path as
+// it is written.
 func CompileFor(rules []Rule, pool string) (*Table, error) {
 	return CompileFrontend(rules, pool, false)
 }
@@ -41,7 +42,8 @@ func (t *Table) interchangeable(i, k int) bool {
 	switch {
 	case !forwards(a, poolA) || !forwards(b, poolB), !a.protectsLike(b):
 		return false
-	// The rules may share a pool. A rewrite may be there to confine requests to a part of that pool's paths.
+	// Both rules may lead to the same pool. If either rewrites the path, its purpose may be to confine requests to a
+	// part of that pool's paths, so the other rule cannot stand in for it.
 	case len(a.Split)+len(b.Split) > 0 || poolA == poolB:
 		if a.ReplacePrefix+a.Rewrite+b.ReplacePrefix+b.Rewrite != "" {
 			return false
@@ -68,7 +70,8 @@ type Hidden struct {
 	What     string // "password", "limit" or "refusal"
 }
 
-// lacks returns the kind of protection that the later rule has and r does not, as in Hidden.What, or "".
+// lacks names a protection that the rule later has and r does not: "password", "limit" or "refusal". It returns "" if
+// there is none.
 func (r *Rule) lacks(later *Rule) string {
 	switch {
 	case r.Status != 0 || r.Redirect != "": // no backend gets the request
@@ -86,8 +89,8 @@ func (r *Rule) lacks(later *Rule) string {
 // maxHidden bounds the result of Table.Hidden.
 const maxHidden = 20
 
-// Hidden returns the rules whose protection an earlier rule may hide, each with the first such earlier rule. If all
-// requests of the earlier rule also fit a later refusal, the earlier rule is taken as a deliberate exception and is not
+// Hidden finds the protecting rules that requests may bypass by matching an earlier rule, and pairs each with the first
+// such earlier rule. An earlier rule that is entirely within a later refusal is a deliberate exception, and is not
 // reported. Any two regular expressions are assumed to overlap.
 func (t *Table) Hidden() (all []Hidden) {
 	for k := range t.rules {
@@ -179,7 +182,8 @@ func (c *rule) sharesPath(o *rule) bool {
 		slices.ContainsFunc(c.prefixes, below) || slices.ContainsFunc(c.begins, below)
 }
 
-// anchoredStart returns text with which every match of an expression such as "^/v[0-9]" begins; it may be empty.
+// anchoredStart returns the literal text with which every match of an anchored expression begins: "/v" for "^/v[0-9]".
+// It returns "" if it finds no such text.
 func anchoredStart(expr string) string {
 	rest, anchored := strings.CutPrefix(expr, "^")
 	if !anchored || strings.Contains(rest, "|") {
@@ -189,7 +193,7 @@ func anchoredStart(expr string) string {
 	switch {
 	case i < 0:
 		return rest
-	case strings.Contains("*?{", rest[i:i+1]): // the character before it is optional
+	case strings.Contains("*?{", rest[i:i+1]): // a quantifier, which may make the preceding character optional
 		return rest[:max(0, i-1)]
 	}
 	return rest[:i]

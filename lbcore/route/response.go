@@ -69,7 +69,8 @@ func (c *checker) responseConditions(f *Filter) {
 	}
 }
 
-// describedCondition is a condition on the response in words, without the values of headers.
+// describedCondition is a condition on the response, as its configuration key and a description for people. The
+// description leaves out the values of headers.
 type describedCondition struct{ key, text string }
 
 func (f *Filter) responseConditions() (all []describedCondition) {

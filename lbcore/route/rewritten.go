@@ -21,8 +21,8 @@ type sample struct{ path, folded []byte }
 
 func newSample(path string) sample { return sample{[]byte(path), foldCase(nil, []byte(path))} }
 
-// fillers represent the part of a path that a client can choose. A condition that fits all of them is assumed to fit
-// any text.
+// fillers are sample texts for the part of a path that a client can choose freely. A condition that fits all of them is
+// assumed to fit any text.
 var fillers = []string{"a", "Z", "0", "\x00", "a/a"}
 
 // samplePaths returns samples for each item of the rule's conditions on the path.
@@ -54,7 +54,7 @@ func (c *rule) sampleResults() (all []sample) {
 		return target.samplePaths()
 	}
 	groups := make([]*regexp.Regexp, c.rewrite.NumSubexp()+1)
-	tree, _ := syntax.Parse(c.rewrite.String(), syntax.Perl) // it has been compiled before
+	tree, _ := syntax.Parse(c.rewrite.String(), syntax.Perl) // cannot fail: c.rewrite compiled
 	walk(tree, func(node *syntax.Regexp) {
 		if node.Op == syntax.OpCapture {
 			groups[node.Cap], _ = regexp.Compile("^(?:" + node.Sub[0].String() + ")$")
@@ -77,7 +77,8 @@ func (c *rule) sampleResults() (all []sample) {
 	return all
 }
 
-// A rewriter is a rule that rewrites paths, with samples of them before and after.
+// A rewriter is a rule that rewrites paths. before has samples of the paths that it fits, and after of those that it
+// produces.
 type rewriter struct {
 	*rule
 	before, after []sample
@@ -104,8 +105,9 @@ func (c *rule) withoutPaths() *rule {
 	return &rest
 }
 
-// isNamedBy reports whether guard g names all the original paths of the rule, either as protected or as exceptions. The
-// configuration then says explicitly how g treats the rule's requests, so g ignores their rewritten paths.
+// isNamedBy reports whether guard g mentions every path that w fits before the rewrite, either by protecting it or by
+// excluding it. The configuration then says explicitly how g treats the requests of w, so g is not applied to their
+// rewritten paths.
 func (w rewriter) isNamedBy(g *guard) bool {
 	return every(w.before, func(s sample) bool { return g.coversSample(s) || g.others.exceptsPath(s) })
 }
@@ -113,10 +115,11 @@ func (w rewriter) isNamedBy(g *guard) bool {
 // leadsInto reports whether every path that the rule produces is covered by guard g, whatever the client asks for.
 func (w rewriter) leadsInto(g *guard) bool { return every(w.after, g.coversSample) }
 
-// leadsAbove reports whether a client can reach some paths of rule c through the rewrite. That is so if the fixed start
-// of the rewritten path is a folder under guard g that contains paths of c, and the client chooses the rest. The root
-// folder does not count, since it contains the paths of every rule. A file, such as a front controller (/index.php),
-// does not count either if g has an expression that is not anchored to a folder, such as `\.php$`.
+// leadsAbove reports whether w rewrites into a folder that contains paths of rule c, and lets the client choose the
+// rest of the path. For example, a rewrite to "/app/$1" lets a client reach "/app/admin".
+//
+// The root folder does not count, since it contains the paths of every rule. A file name such as /index.php does not
+// count as a folder if guard g has an expression that is not tied to a folder, such as `\.php$`.
 func (w rewriter) leadsAbove(g *guard, c rule) bool {
 	folder, chosen := strings.TrimSuffix(w.ReplacePrefix, "/")+"/", true
 	if w.rewrite != nil {
@@ -129,7 +132,8 @@ func (w rewriter) leadsAbove(g *guard, c rule) bool {
 	return chosen && len(folder) > 1 && c.byPath && slices.ContainsFunc(c.samplePaths(), inFolder)
 }
 
-// leadsOnlyInto is leadsInto, unless the guard excepts some of the paths to which the rule leads.
+// leadsOnlyInto reports whether guard g covers every path that w produces, and a client cannot use w to reach a path
+// that g's negated conditions exclude.
 func (w rewriter) leadsOnlyInto(g *guard) bool {
 	return w.leadsInto(g) && !slices.ContainsFunc(g.others.except, func(e rule) bool { return w.leadsAbove(g, e) })
 }
@@ -143,13 +147,13 @@ func (w rewriter) siteWith(g *guard) *rule {
 	return &rule{Rule: &Rule{HostRegex: c.HostRegex}, byHost: c.byHost, hosts: c.hosts, hostRegex: c.hostRegex}
 }
 
-// meetsWhole reports whether guard g, apart from its conditions on the path, fits every request to the hosts from
-// siteWith. So g has no condition that only some clients meet.
+// meetsWhole reports whether guard g would fit every request to the hosts of w (see siteWith) if its conditions on the
+// path were removed. It is false if g has a condition that only some clients meet, such as a source network.
 func (w rewriter) meetsWhole(g *guard) bool { return g.others.withoutPaths().shadows(w.siteWith(g)) }
 
-// leadsToPoolOf reports whether direct requests for the paths of guard g may reach a pool of w. paths has samples of
-// them. If they go to another pool, they name different pages, which w does not expose. The result is also true if they
-// reach no pool at all, since the guard can then only be meant for w.
+// leadsToPoolOf reports whether the paths that guard g protects, when requested directly, may be served by a pool of w.
+// paths holds samples of those paths. If another pool serves them, they are different pages, which w does not expose.
+// If no pool serves them, the result is true, since the guard can then only be meant for w.
 func (t *Table) leadsToPoolOf(w rewriter, g *guard, paths []sample) bool {
 	site := w.siteWith(g)
 	within := func(s sample) bool {
@@ -172,8 +176,9 @@ func (t *Table) leadsToPoolOf(w rewriter, g *guard, paths []sample) bool {
 	return len(paths) > 0 && (t.pool() == "" || t.sharePool(w.rule, t.fallback))
 }
 
-// seesRewritten reports whether rule k protects the paths to which w rewrites. g is the guard or gap that names them. k is
-// noRule for the requests that a frontend without a pool refuses.
+// seesRewritten reports whether the protection of rule k applies to the paths that w produces by rewriting. g is the
+// guard or gap that covers those paths. k may be noRule, which stands for the refusal of unmatched requests by a
+// frontend without a pool.
 func (t *Table) seesRewritten(w rewriter, k int, g *guard) bool {
 	if w.isNamedBy(g) {
 		return false
@@ -222,14 +227,14 @@ func (v *verdicts) sees(t *Table, k int, g *guard) bool {
 	return sees
 }
 
-// refusesAll reports whether the filter refuses whoever fits its conditions on the request.
+// refusesAll reports whether the filter denies every IPv4 client (0.0.0.0/0), whoever the user is.
 func (f *Filter) refusesAll() bool {
 	everybody := func(p netip.Prefix) bool { return p.Bits() == 0 && p.Addr().Is4() }
 	return slices.ContainsFunc(f.Deny, everybody) && len(f.Users)+len(f.NotUsers) == 0
 }
 
-// AfterRewrite returns the filters that must see the path to which rule i of a table rewrites a request. It is empty for
-// most rules.
+// AfterRewrite returns, as a bit set, the filters that must also be matched against the path that rule i of rules
+// produces by rewriting. The set is empty for most rules.
 func (t *Filters) AfterRewrite(rules *Table, i int) (set uint64) {
 	if i < 0 || !t.guarding || !rules.Rewrites(i) || !rules.rules[i].forwards() {
 		return 0

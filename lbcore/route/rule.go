@@ -71,19 +71,22 @@ type Rule struct {
 	Filters      []string      `json:"filters,omitempty"`       // names of filters that apply in addition to those that fit; see Filter.Attached
 	URLRedirects []URLRedirect `json:"url_redirects,omitempty"` // tried in order, before any password is asked for
 
-	Pool        string `json:"pool,omitempty"`
-	Redirect    string `json:"redirect,omitempty"`     // a target with {host}, {authority}, {path} and {query}
-	Status      int    `json:"status,omitempty"`       // of the redirect (default 302), or of the answer (200 to 599)
-	Body        string `json:"body,omitempty"`         // of the answer, at most MaxBody bytes; "" is the status and its reason
+	Pool     string `json:"pool,omitempty"`
+	Redirect string `json:"redirect,omitempty"` // a target with {host}, {authority}, {path} and {query}
+	// Status is the status of the redirect (default 302), or of the response that the rule sends itself (200 to 599).
+	Status int `json:"status,omitempty"`
+	// Body is the body of the response, at most MaxBody bytes. If it is "", the status and its reason phrase are sent.
+	Body        string `json:"body,omitempty"`
 	ContentType string `json:"content_type,omitempty"` // of Body; default "text/plain; charset=utf-8"
 
-	ReplacePrefix string `json:"replace_prefix,omitempty"` // the part that fits Prefixes becomes this; "/" takes it off
+	ReplacePrefix string `json:"replace_prefix,omitempty"` // replaces the prefix that matched; "/" strips it
 	Rewrite       string `json:"rewrite,omitempty"`        // the path becomes this, with $1 or ${name} for groups of Regex
 	// RewriteRegex (RE2) supplies the groups for Rewrite in place of Regex. A path that it does not match stays
 	// unchanged.
 	RewriteRegex string `json:"rewrite_regex,omitempty"`
 
-	// Name and value of header lines. Set replaces what client or backend sent.
+	// Changes to headers. Each pair is a name and a value. Set replaces the lines that the client or the backend sent,
+	// whereas Add keeps them.
 	SetRequest     [][2]string `json:"set_request_headers,omitempty" toml:"set_request_headers" max:"64"`
 	AddRequest     [][2]string `json:"add_request_headers,omitempty" toml:"add_request_headers" max:"64"`
 	RemoveRequest  []string    `json:"remove_request_headers,omitempty" toml:"remove_request_headers" max:"64"`
@@ -98,7 +101,7 @@ type Share struct {
 	Weight int    `json:"weight"` // 0 to MaxWeight
 }
 
-// MaxWeight bounds a Share.
+// MaxWeight is the largest Share.Weight.
 const MaxWeight = 10_000
 
 // exceptions returns each negated condition as a rule of its own. A request that fits any of these rules does not fit
@@ -130,24 +133,24 @@ func (r *Rule) Negates() bool { return len(r.exceptions()) > 0 }
 
 // Bounds of a Rule.
 const (
-	MaxRules   = 10_000 // of a frontend
-	MaxItems   = 100    // of each list, except those of networks
+	MaxRules   = 10_000 // rules in one frontend
+	MaxItems   = 100    // items in each list, except in lists of networks
 	maxText    = 4096   // bytes of a path, target or header value
 	MaxRegex   = 1024   // bytes
-	MaxProgram = 1000   // instructions of a compiled regular expression: each byte of a path costs at most so many steps
+	MaxProgram = 1000   // instructions of a compiled expression, which bounds the steps per byte of input
 	MaxBody    = 8192   // bytes
 )
 
 // Request has the parts of a request that rules look at. No reference to it is kept after a call.
 type Request struct {
 	Method []byte
-	Host   []byte // with a port or without
-	Path   []byte // as it was sent, without query; "*" fits no path
+	Host   []byte // may include a port
+	Path   []byte // as it was sent, without the query; the target "*" meets no condition on the path
 	Query  []byte // with its question mark; may be empty
 	Fields Fields
-	Source netip.Addr // of the client; an invalid one is in no network
+	Source netip.Addr // the client's address; the zero Addr is in no network
 
-	Certificate *Certificate // of the client; nil: it has none
+	Certificate *Certificate // the client's certificate, or nil
 
 	// SentFields are the header lines as the client sent them, including forged sign-in headers, which Fields hides.
 	// Only rules and filters that refuse requests see them. SentFields may be nil.
@@ -162,14 +165,15 @@ type Fields interface {
 
 // Scratch is memory that Match reuses. It belongs to one goroutine.
 type Scratch struct {
-	host, literal    []byte // the request's host after plainHost, and its path after literal
+	host, literal    []byte // the request's host and path, as the functions plainHost and literal return them
 	rewritten        []byte // the rewritten path, in literal form
 	sent             []byte // the rewritten path as the backend gets it
 	folded           []byte // see foldCase
 	interpreted, tmp []byte
 }
 
-// Rate is how many requests each source may make: Burst at once, refilled evenly by Count in each Per.
+// Rate is a token bucket for the requests of each source. The bucket holds Burst tokens, and is refilled evenly with
+// Count tokens in each period Per.
 type Rate struct {
 	Count int           `json:"count"` // 1 to MaxRate
 	Per   time.Duration `json:"per"`   // MinPer to MaxPer
@@ -204,7 +208,7 @@ type Problem struct {
 	Remedy string // may be empty
 }
 
-// Problems returns everything that is wrong with r by itself. It returns none if r is good.
+// Problems returns everything that is wrong with r, without regard to other rules.
 func (r *Rule) Problems() []Problem {
 	c := &checker{r: r}
 	c.conditions()
@@ -310,7 +314,7 @@ func (c *checker) split() {
 	}
 }
 
-// path requires a path that every server reads in the same way.
+// path checks p, which is item i of the given key. It must be a path that every server reads in the same way.
 func (c *checker) path(key string, i int, p string) {
 	l, odd, dots := literal(nil, []byte(p))
 	switch {

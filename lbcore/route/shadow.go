@@ -10,7 +10,7 @@ import (
 // Pair names two rules by their indexes.
 type Pair struct{ First, Second int }
 
-// maxCompared bounds the rules that are compared with each other, which takes quadratic time.
+// maxCompared limits the comparisons to the first so many rules, because comparing all pairs takes quadratic time.
 const maxCompared = 1000
 
 // pairs finds each rule for which is(earlier, rule) holds with some earlier rule, and pairs it with the first such
@@ -38,8 +38,8 @@ func (c *rule) shadows(o *rule) bool {
 	return plain.covers(o) && every(c.except, func(e rule) bool { return !e.overlaps(o) })
 }
 
-// Diverted finds the rules that send certain paths to one of the given pools, but lose requests to an earlier rule that
-// forwards all paths to some other pool. In each Pair, First is that earlier rule.
+// Diverted finds pairs of rules in which First takes requests that seem meant for Second. Second sends certain paths to
+// one of the given pools. First comes earlier, and forwards all paths to a pool that is not among them.
 func (t *Table) Diverted(pools []string) []Pair {
 	return pairs(t.rules, func(earlier, later *rule) bool {
 		sendsPathsToPools := later.byPath && slices.Contains(pools, later.Pool)
@@ -50,9 +50,9 @@ func (t *Table) Diverted(pools []string) []Pair {
 
 func (r *Rule) forwards() bool { return r.Status == 0 && r.Redirect == "" }
 
-// Alternating returns the pairs of pools between which one client of one host may go back and forth, because the path,
-// method or query of each request selects the pool. pool is the frontend's pool. Only pairs for which is(a, b) holds
-// are considered, and two pools of the same split are left out.
+// Alternating returns the pairs of pools that may both get requests from one client for one host, because the path,
+// method or query selects the pool. pool is the frontend's default pool. A pair is returned only if is(a, b) holds for
+// it, and never if both pools are in the same split.
 func (t *Table) Alternating(pool string, is func(a, b string) bool) (all [][2]string) {
 	rules := append(slices.Clone(t.rules[:min(len(t.rules), maxCompared)]), rule{Rule: &Rule{}})
 	pools := make([][]string, len(rules))
@@ -78,7 +78,7 @@ func (t *Table) Alternating(pool string, is func(a, b string) bool) (all [][2]st
 	for k := range rules {
 		for i := range k {
 			first, second := &rules[i], &rules[k]
-			// A rule without such conditions takes either all requests of a client or none of them.
+			// A rule with no condition on the path, method or query takes either all requests of a client or none.
 			byRequest := first.readsPath() || len(first.Methods)+len(first.QueryRegex) > 0
 			if !byRequest || first.hasOtherHostsThan(second) {
 				continue

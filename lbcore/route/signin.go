@@ -73,15 +73,17 @@ func (names IdentityHeaders) Restricts(r *Rule) bool {
 	return len(on.NotHeaders) > 0 || r.refuses() || r.Auth != "" || r.Rate != nil
 }
 
-// FailClosed adapts rules to the fact that routing comes before the sign-in services, so that requests still lack the
-// headers in names. A rule for which [IdentityHeaders.Restricts] is true loses its conditions on these headers, and
-// ends each request that fits its other conditions: with its own refusal or redirect, or else with a 403. Any other
-// rule that reads the headers never fits. A guard against forgery (see [IdentityHeaders.IsGuardRule]) stays as it is,
-// unless an earlier rule serves a part of the site.
+// FailClosed returns rules in a form that is safe although they cannot see the headers in names. Sign-in services set
+// these headers only after routing.
+//
+// A rule that uses such a header to keep clients out (see [IdentityHeaders.Restricts]) loses its conditions on these
+// headers. It turns away every request that fits its other conditions: with its own refusal or redirect, or else with a
+// 403. Other rules that read the headers stay unchanged, and never fit. A guard against forgery (see
+// [IdentityHeaders.IsGuardRule]) also stays unchanged, unless an earlier rule forwards requests.
 func (names IdentityHeaders) FailClosed(rules []Rule) []Rule { return names.failClosed(rules, nil) }
 
-// FailClosed is [IdentityHeaders.FailClosed] for the sign-in headers of a frontend's filters. A rule that forwards to
-// the pool of a sign-in service does not count as serving a part of the site.
+// FailClosed is [IdentityHeaders.FailClosed] for the sign-in headers of a frontend's filters. Unlike that method, it
+// keeps a guard against forgery unchanged if the earlier rules forward only to the pools of sign-in services.
 func FailClosed(rules []Rule, filters []Filter) []Rule {
 	return SignInHeadersOf(filters).failClosed(rules, filters)
 }

@@ -12,9 +12,10 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// A slip is a value that compiles, but almost certainly fits other requests than its author meant, so that it protects
-// nothing. [Rule.Problems] does not report slips, because a stored configuration that has one must still run. The
-// remedy of each slip also says how to write the value in the rare case that it is meant literally.
+// A slip is a value that is valid, but almost certainly a mistake, such as the prefix "/admin/*", in which the asterisk
+// is no wildcard. A rule with a slip misses the requests that it was meant to protect. [Rule.Problems] does not report
+// slips, because a stored configuration that has one must still run. The remedy of each slip also says how to write the
+// value in the rare case that it is meant literally.
 
 // Slips returns the likely mistakes (slips) in the conditions of r, and in the names of the request headers that r
 // removes. rawPaths says that the rule's table does not decode paths.

@@ -15,13 +15,17 @@ import (
 
 // spellings matches the paths of a rule in all their spellings.
 type spellings struct {
-	place  rule   // the widened conditions: the lists are compared after foldCase, the regex with the unfolded path
-	needle []byte // text that every match of the regex contains after foldCase; a path without it skips the regex
-	plain  bool   // for a lower-case path without a final slash, the widening adds no matches to the rule's own
+	// place holds the widened conditions. Its lists of paths and prefixes are compared with the path after foldCase,
+	// and its regex with the path as it is.
+	place rule
+	// needle is text that every match of the regex contains after foldCase. A path without it skips the regex.
+	needle []byte
+	// plain says that place fits a lower-case path without a final slash only if the original rule fits it too.
+	plain bool
 }
 
 func newSpellings(c *rule) spellings {
-	s := spellings{place: rule{hosts: c.hosts, hostRegex: c.hostRegex}} // the hosts are for the index
+	s := spellings{place: rule{hosts: c.hosts, hostRegex: c.hostRegex}} // Table.guardIndex needs the hosts
 	text := strings.Join(slices.Concat(c.Paths, c.Prefixes, []string{c.Regex}), " ")
 	if c.Auth == "" && sparesLowerCase(text) {
 		s.setExpression(c.asExpression(), true)
@@ -118,7 +122,7 @@ func (c *rule) asExpression() string {
 func (s *spellings) setExpression(expr string, keepCapitals bool) {
 	tree, err := syntax.Parse(expr, syntax.Perl)
 	if err != nil {
-		panic(err) // it has been compiled before
+		panic(err) // cannot happen: the expression has been compiled before
 	}
 	for _, part := range partsOf(tree) {
 		if part.Op != syntax.OpLiteral {
@@ -134,7 +138,7 @@ func (s *spellings) setExpression(expr string, keepCapitals bool) {
 			s.plain = s.plain && (node.Flags&syntax.FoldCase != 0 || !slices.ContainsFunc(node.Rune, unicode.IsUpper))
 		case syntax.OpConcat:
 			s.plain = !loosenFinalSlash(node) && s.plain
-		case syntax.OpAlternate: // as in (\.json|$)
+		case syntax.OpAlternate: // a "$" may be an alternative by itself, as in (\.json|$)
 			for i, sub := range node.Sub {
 				if sub.Op == syntax.OpEndText {
 					node.Sub[i] = &syntax.Regexp{Op: syntax.OpConcat, Sub: []*syntax.Regexp{sub}}
@@ -163,8 +167,9 @@ func partsOf(node *syntax.Regexp) []*syntax.Regexp {
 	return []*syntax.Regexp{node}
 }
 
-// ignoreCase lets a text match in any case, and a class such as [a-z] match capitals too. Classes such as [A-Z] and
-// [^A-Z] stay as they are, because they are there to tell the cases apart.
+// ignoreCase makes one node of an expression case-insensitive: a literal matches in any case, and a class such as [a-z]
+// matches capitals too. With keepCapitals, the capitals in a literal still match only themselves. Classes such as [A-Z]
+// and [^A-Z] stay as they are, because they are there to tell the cases apart.
 func ignoreCase(node *syntax.Regexp, keepCapitals bool) {
 	switch {
 	case node.Op == syntax.OpLiteral && !keepCapitals:

@@ -29,7 +29,8 @@ func (f *Filter) SkippedShares(r *Rule) []string {
 	return f.UnnamedShares(r)
 }
 
-// RefusesClients reports whether the filter protects by more than changes of headers.
+// RefusesClients reports whether the filter controls access: it has a password, a sign-in service, a rate limit, a list
+// of allowed or denied networks, or CORS. Changes to headers do not count.
 func (f *Filter) RefusesClients() bool {
 	rest := *f
 	rest.SetRequest, rest.AddRequest, rest.RemoveRequest, rest.EditRequest, rest.FormatRequest = nil, nil, nil, nil, nil

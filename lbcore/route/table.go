@@ -20,7 +20,7 @@ type Table struct {
 	index *index // nil if there are no more than fewRules rules
 
 	guards     []guard // the rules that protect some paths, in order
-	gaps       []guard // the paths that rules exclude, and so leave to a later protecting rule; see newGap
+	gaps       []guard // paths that a rule excludes, and that a later rule may protect; see newGap
 	afterGaps  []guard // the rules with path conditions that come after a gap; filled only if the frontend has no pool
 	guardIndex *index  // an index of guards; nil if there are no more than fewRules
 
@@ -35,10 +35,10 @@ type rule struct {
 	hosts         []host
 	hostRegex     *regexp.Regexp
 	methods       [][]byte
-	paths         [][]byte       // decoded by literal, unless the table is raw
+	paths         [][]byte       // decoded by the function literal, unless Table.raw is set
 	prefixes      [][]byte       // like paths, but without a final slash
 	begins        [][]byte       // the prefixes of a Regex such as "^/api|^/shop"; see literalPrefixes
-	regex         *regexp.Regexp // nil if begins replaces it
+	regex         *regexp.Regexp // the compiled Regex; nil if there is none, or if the field begins stands in for it
 	rewrite       *regexp.Regexp // supplies the groups for Rewrite; nil if the rule has no Rewrite
 	headers       []header
 	queries       []*regexp.Regexp
@@ -58,7 +58,7 @@ type host struct {
 
 type header struct {
 	name, value []byte
-	regex       *regexp.Regexp // must match; nil: the whole value must be equal
+	regex       *regexp.Regexp // if not nil, the value must match this expression instead of being equal
 }
 
 // Compile makes a Table. The error has all [Problem]s of all rules.
@@ -163,8 +163,8 @@ func (c *rule) readsPath() bool {
 	return c.byPath || len(c.NotPaths)+len(c.NotPrefixes)+len(c.NotRegex) > 0
 }
 
-// anyByte makes "." stand for a line feed, too. Otherwise a path with one in it (%0A) could slip through
-// between two parts of an expression.
+// anyByte makes "." in expr match a line feed, too. Otherwise a client could evade an expression such as "^/a.*/b" by
+// putting %0A into the path.
 func anyByte(expr string) string { return "(?s:" + expr + ")" }
 
 // Rules is the number of rules.
@@ -344,8 +344,9 @@ func (c *rule) begin(path []byte) bool {
 	return false
 }
 
-// literalPrefixes reads a regular expression that only says how a path may begin, such as "^/api|^/shop". Such a
-// rule needs no regular expression, and thousands of them can be looked up at once.
+// literalPrefixes returns the prefixes in an expression that consists only of anchored literals, such as
+// "^/api|^/shop". ok is false for any other expression. Unlike expressions, prefixes can be looked up in the index,
+// which is fast even with thousands of rules.
 func literalPrefixes(expr string) (all [][]byte, ok bool) {
 	for rest := expr; ; {
 		if rest == "" || rest[0] != '^' {
@@ -358,7 +359,7 @@ func literalPrefixes(expr string) (all [][]byte, ok bool) {
 			if c == '\\' && i+1 < len(rest) {
 				i++
 				if c = rest[i]; c >= 0x80 || isAlphanumeric(c) {
-					return nil, false // a class of characters, or a character by its number
+					return nil, false // an escape such as \d or \x41, which is not plain text
 				}
 			} else if strings.IndexByte(`\.+*?()[]{}^$`, c) >= 0 {
 				return nil, false
@@ -449,7 +450,7 @@ type Step struct {
 	Fits bool
 	Why  string // why the rule does not fit
 
-	Header string // name of the header whose required value Why quotes, or ""; that value may be a secret
+	Header string // if Why quotes a header's required value, which may be a secret: that header's name
 }
 
 // Explain describes what Match and Protect do, step by step. It is slow.

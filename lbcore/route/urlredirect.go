@@ -14,7 +14,7 @@ type URLRedirect struct {
 	Permanent   bool   `json:"permanent,omitempty"` // 301 and 308 instead of 302 and 307
 }
 
-// maxGroups bounds the groups in a replacement, and with them the length of a target.
+// maxGroups bounds the references to groups, such as $1, in a Replacement. This limits the length of the resulting URL.
 const maxGroups = 16
 
 func (c *checker) urlRedirects() {

@@ -27,13 +27,13 @@ type session struct {
 
 	inFlight       atomic.Int64 // requests in flight
 	lastResponse   atomic.Int64 // when the latest response ended, in nanoseconds of Unix time
-	sent, received atomic.Int64 // bytes of messages
+	sent, received atomic.Int64 // bytes of HTTP messages sent to the client, and received from it
 	prioritized    atomic.Bool  // a request on this connection had a Priority field
 
 	requested             chan struct{} // closed by the first request
 	firstRequest, leaving sync.Once
 	innerEnded            atomic.Bool
-	readUntil             atomic.Int64 // see allowReading; in nanoseconds of Unix time
+	readUntil             atomic.Int64 // no graceful close before this Unix time, in ns; see allowReading
 }
 
 func newSession(conn *quic.Conn, set Settings) *session {
@@ -42,9 +42,9 @@ func newSession(conn *quic.Conn, set Settings) *session {
 	return s
 }
 
-// innerWindow is how much of a response the core may send before the client has taken it. It holds two pieces (see
-// copyBody), so that the next piece is ready when one has been sent. Each stream that is not read holds that much
-// memory.
+// innerWindow is the HTTP/2 flow-control window of each stream on the inner connection: how many bytes of a response
+// the proxy core may send ahead of the client. It has room for two of copyBody's writes, so that the next is ready when
+// one has been sent. Each stream that the client does not read holds this much memory.
 const innerWindow = 2 * maxPiece
 
 // connect begins HTTP/2 on the inner connection.
@@ -62,7 +62,7 @@ func (s *session) connect(inner *net.UnixConn) error {
 		return err
 	}
 	s.inner.SetStateHook(func(cc *http.ClientConn) {
-		if cc.Err() != nil { // the core has ended it
+		if cc.Err() != nil { // the proxy core has closed the inner connection
 			s.innerEnded.Store(true)
 			s.goAway()
 		}
@@ -141,7 +141,8 @@ func beginWrite(w http.ResponseWriter, timeout time.Duration) {
 	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout)) // if this fails, the following write fails too
 }
 
-// request makes the request for the core. The target is as the client has sent it, and nothing is added.
+// request converts the client's request r into the request for the proxy core. It keeps the target as the client sent
+// it, and adds no headers.
 func (s *session) request(w http.ResponseWriter, r *http.Request, body *requestBody) *http.Request {
 	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{Got1xxResponse: func(code int, header textproto.MIMEHeader) error {
 		h := w.Header()
@@ -174,11 +175,12 @@ const (
 	maxPiece = 16 << 10
 )
 
-// pieces are borrowed while a response is passed on.
+// pieces is a pool of the buffers that copyBody uses.
 var pieces = sync.Pool{New: func() any { return new([maxPiece]byte) }}
 
-// copyBody sends the body to the client as it comes. The client has the timeout for each piece. So a slow client
-// gets pieces that it can accept in that time at the lowest rate, and a fast one gets larger ones, which cost less.
+// copyBody streams the response body to the client in pieces, each of which the client must accept within timeout. The
+// first piece is small enough for a client that reads at Settings.MinRate. The pieces grow while the client accepts
+// them quickly, since large ones cost less.
 func (s *session) copyBody(w http.ResponseWriter, resp *http.Response, timeout time.Duration) error {
 	to := http.NewResponseController(w)
 	if s := resp.StatusCode; s == http.StatusNoContent || s == http.StatusNotModified || resp.Request.Method == http.MethodHead {

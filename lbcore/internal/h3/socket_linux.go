@@ -33,7 +33,7 @@ type socket struct {
 	closed    chan struct{}
 	paused    func() bool // see Config.Paused
 
-	mu          sync.Mutex // protects what follows, and the deadline
+	mu          sync.Mutex // guards the fields below, and the read deadline of UDPConn
 	readStopped bool       // another process reads the UDP socket
 	ended       bool
 }
@@ -96,7 +96,7 @@ func sameUser(control []byte) bool {
 	return err == nil && int(who.Uid) == os.Getuid()
 }
 
-// ReadBatch is called by quic-go to read packets. It returns at least one packet, or an error at the end.
+// ReadBatch is called by quic-go to read packets. It blocks until it can return at least one packet, or an error.
 func (s *socket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	for {
 		s.mu.Lock()
@@ -200,7 +200,7 @@ func parseForwarded(p []byte, m *ipv4.Message) bool {
 	return true
 }
 
-// leave stops reading the UDP socket, because another process reads it.
+// leave stops reading the UDP socket, because a new process has taken it over.
 func (s *socket) leave() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -26,7 +26,7 @@ func (s *session) takeTimeout(h http.Header) time.Duration {
 		return s.set.Client
 	}
 	delete(h, timeoutField)
-	d, _ := strconv.ParseInt(values[0], 10, 64) // AppendTimeout wrote it
+	d, _ := strconv.ParseInt(values[0], 10, 64) // cannot fail, because AppendTimeout wrote the value
 	return time.Duration(d)
 }
 

@@ -33,8 +33,8 @@ const (
 	minRecordPayload = 1
 )
 
-// ServerName returns the host that the client in b asks for, in lower case, or "" if it names none. If more
-// bytes are needed, done is false and err is nil.
+// ServerName parses the ClientHello at the start of b, and returns its server name in lower case, or "" if it has none.
+// If more bytes are needed, done is false and err is nil.
 func ServerName(b []byte) (name string, done bool, err error) {
 	message, done, err := clientHello(b)
 	if !done || err != nil {
@@ -85,7 +85,7 @@ func clientHello(b []byte) (message []byte, done bool, err error) {
 	}
 }
 
-// checkHeader checks the part of a record's header that has come.
+// checkHeader validates the TLS record header at the start of b, even if only a part of it has arrived.
 func checkHeader(b []byte) error {
 	switch {
 	case len(b) >= 1 && b[0] != typeHandshake, len(b) >= 2 && b[1] != 3, len(b) >= 3 && b[2] > 4:
@@ -98,7 +98,7 @@ func checkHeader(b []byte) error {
 	return nil
 }
 
-// sni reads a ClientHello (RFC 8446, 4.1.2).
+// sni parses the body of a ClientHello (RFC 8446, 4.1.2), and returns its server name, or "" if it has none.
 func sni(message []byte) (name string, ok bool) {
 	s := cursor.New(message, ErrMalformed)
 	s.Bytes(2 + 32) // legacy_version, random
@@ -151,7 +151,8 @@ func hostName(body []byte) (string, bool) {
 	return strings.ToLower(string(name)), true
 }
 
-// plausible refuses text that cannot be a host name, since the name is compared, and may be logged.
+// plausible reports whether name can be a host name. Other text is refused, because the name is used for routing and
+// may be logged.
 func plausible(name []byte) bool {
 	if len(name) == 0 || len(name) > maxName || name[len(name)-1] == '.' {
 		return false

@@ -5,14 +5,15 @@ import (
 	"math"
 )
 
-// framing reads Content-Length and Transfer-Encoding (RFC 9112, 6.1 to 6.3): kind None if there is neither.
+// framing determines the body's framing from Content-Length and Transfer-Encoding (RFC 9112, 6.1 to 6.3). If the head
+// has neither field, the Kind is None. minor is the message's minor HTTP version.
 func (h *head) framing(minor int) (Body, code) {
 	te, cl := h.seen.has(fieldTransferEncoding), h.seen.has(fieldContentLength)
 	switch {
 	case te && minor == 0 && !h.response:
-		return Body{}, teIn10 // 6.1: faulty framing
+		return Body{}, teIn10 // HTTP/1.0 has no Transfer-Encoding (RFC 9112, 6.1)
 	case te && cl && !h.response:
-		return Body{}, clAndTE // 6.3, 3
+		return Body{}, clAndTE // may be request smuggling (RFC 9112, 6.3, item 3)
 	case te:
 		return Body{Kind: Chunked}, transferCoding(h.last(fieldTransferEncoding))
 	case cl:
@@ -32,9 +33,9 @@ func (h *head) oddlyChunked(minor int) bool {
 	return h.seen.has(fieldTransferEncoding) && (minor == 0 || h.seen.has(fieldContentLength))
 }
 
-// transferCoding accepts only "chunked", without even an empty list element. A list in which chunked is not the
-// last, or stands twice, cannot be framed (RFC 9112, 6.3, 4): 400. Other codings, alone or before chunked, are
-// not implemented: 501 (6.1).
+// transferCoding checks the value of Transfer-Encoding, which must be just "chunked". Another coding, alone or before
+// chunked, is not implemented and gets status 501 (RFC 9112, 6.1). Any other value gets 400, such as a list in which
+// chunked is repeated or is not last (6.3, item 4), or chunked beside an empty list element.
 func transferCoding(v []byte) code {
 	if equalFold(v, "chunked") {
 		return ok
@@ -49,7 +50,7 @@ func transferCoding(v []byte) code {
 		case equalFold(item, "chunked"):
 			chunked++
 		case !tokenOnly(item):
-			return badTE // this includes parameters: we know no coding that has any
+			return badTE // a coding with parameters also ends here, since no known coding has any
 		case chunked > 0:
 			return badTE
 		default:
@@ -119,7 +120,7 @@ func sameName(a, b []byte) bool {
 	return true
 }
 
-// persistent implements RFC 9112, 9.3.
+// persistent reports whether the sender wants to keep the connection open after this message (RFC 9112, 9.3).
 func (h *head) persistent(minor int) bool {
 	return !h.close && (minor == 1 || h.keepAlive)
 }
@@ -158,17 +159,18 @@ type Body struct {
 	Length int64 // bytes, for Kind Length; else 0
 }
 
-// A BodyReader finds the content in the bytes of a body. The zero value has no body. It keeps no bytes.
+// A BodyReader separates the content of a body from its framing, such as chunk sizes. It does not buffer the content.
+// The zero value reads an empty body.
 type BodyReader struct {
 	kind    BodyKind
 	trailed bool // see ExpectTrailers
 	chunk   chunkReader
-	left    int64 // content bytes to come: of a Length body, or of the chunk
+	left    int64 // content bytes that remain in a Length body, or in the current chunk
 }
 
-// Reset makes b ready for a new body. limit bounds the content of a chunked body, in bytes (413 beyond); 0 means no
-// limit. A body with a Content-Length is not checked here, since Request.Parse applies the limit to it. response makes
-// every error a 502.
+// Reset makes b ready for a new body. A chunked body with more than limit bytes of content is refused with status 413;
+// 0 means no limit. A body with a Content-Length is not checked here, since Request.Parse applies the limit to it. If
+// response is true, the body is a response's, and every error has status 502.
 func (b *BodyReader) Reset(body Body, limit int64, response bool) {
 	*b = BodyReader{kind: body.Kind, left: body.Length, chunk: chunkReader{limit: limit, response: response}}
 	if body.Kind == UntilClose {
@@ -176,10 +178,11 @@ func (b *BodyReader) Reset(body Body, limit int64, response bool) {
 	}
 }
 
-// Next reads the next bytes from the wire. It consumes n of them. data is the content among them: a slice of
-// in, possibly empty. Call it again with the rest until n == 0 or done. done is true when the last byte of the
-// body has been consumed: at once for an empty body, and never for UntilClose. n never goes beyond the body.
-// Content before an error is delivered first. After an error, b must be Reset.
+// Next consumes the first n bytes of in, and returns the content among them as data: a slice of in, which may be empty.
+// It never consumes bytes beyond the body. Call it again with in[n:] until n is 0 or done is true.
+//
+// done says that the whole body has been consumed. It is true on the first call for an empty body, and never for an
+// UntilClose body. Content that precedes an error is returned before the error. After an error, b must be Reset.
 func (b *BodyReader) Next(in []byte) (data []byte, n int, done bool, err *Error) {
 	switch {
 	case b.kind == Chunked || b.trailed:
@@ -226,8 +229,8 @@ func (b *BodyReader) fail(c code) *Error {
 	return &refused[c]
 }
 
-// EOF must be called when the connection has ended. It returns nil if the body was complete or goes UntilClose,
-// and "truncated" otherwise.
+// EOF must be called when the connection has ended. It returns the error "truncated", unless the body was complete or
+// is of kind UntilClose.
 func (b *BodyReader) EOF() *Error {
 	if b.Done() || b.kind == UntilClose {
 		return nil
@@ -243,9 +246,9 @@ func (b *BodyReader) Done() bool {
 	return b.left == 0
 }
 
-// Raw returns how many of the next bytes on the wire are content without framing between them: the rest of a
-// Length body or of the current chunk, and math.MaxInt64 for UntilClose. They may be moved by other means
-// (splice). Then call Advance.
+// Raw returns how many of the next bytes on the wire are pure content: the rest of a Length body or of the current
+// chunk, or math.MaxInt64 for UntilClose. The caller may move these bytes without Next, for example with splice(2), and
+// must then call Advance.
 func (b *BodyReader) Raw() int64 { return b.left }
 
 // Rest returns how many bytes of a body with a length are still to come, and 0 for other bodies.
@@ -256,7 +259,7 @@ func (b *BodyReader) Rest() int64 {
 	return b.left
 }
 
-// Advance tells b that n ≤ Raw() bytes of content were moved past it.
+// Advance records that the caller has moved n bytes of content without calling Next. n must not exceed Raw().
 func (b *BodyReader) Advance(n int64) {
 	if b.kind == UntilClose {
 		return
@@ -294,11 +297,11 @@ type chunkReader struct {
 	size    uint64 // the size of the current chunk
 	total   uint64 // the size of this and all earlier chunks together; less than 2^63
 	skipped int    // bytes of this chunk's extensions, or of the trailer section
-	excess  int64  // by how many bytes extensions exceed content, over all chunks; at most maxExcessExt
+	excess  int64  // running surplus of extension bytes over content bytes; at most maxExcessExt
 
-	keep    bool   // the trailer section is kept
-	trailer []byte // its field lines so far
-	line    int    // where the last of them starts
+	keep    bool   // store the trailer fields; see KeepTrailers
+	trailer []byte // the trailer lines that have been stored so far
+	line    int    // offset in trailer of the line that is being read
 }
 
 // step takes one byte of framing.
@@ -367,7 +370,7 @@ func (r *chunkReader) sizeByte(c byte) code {
 	return ok
 }
 
-// count adds the size, now complete, to the total.
+// count adds the chunk size that has just been parsed to r.total, and checks the sum against r.limit.
 func (r *chunkReader) count() code {
 	if r.size > 1<<63-1-r.total {
 		return chunkOverflow
@@ -400,8 +403,8 @@ func (r *chunkReader) extensionByte(c byte) code {
 	return ok
 }
 
-// trailerByte reads the trailer section (RFC 9112, 7.1.2), as strictly as the fields of a head. The section is
-// dropped unless it was asked for.
+// trailerByte reads the trailer section (RFC 9112, 7.1.2), as strictly as the fields of a head. The section is dropped
+// unless KeepTrailers was called.
 func (r *chunkReader) trailerByte(c byte) code {
 	r.skipped++
 	if r.skipped > maxTrailer {
@@ -471,8 +474,8 @@ func hexValue(c byte) byte {
 // client. They are dropped from trailers, because by then recipients have already acted on the head (RFC 9110, 6.5.1).
 const notInTrailers = hopByHop | rewritten | forwarded
 
-// KeepTrailers is to be called after Reset. It keeps the trailer fields of a chunked body for AppendEnd, except
-// for those that are not allowed there. They are at most 8 KiB.
+// KeepTrailers makes b store the trailer fields of a chunked body for AppendEnd, except those in notInTrailers. Call it
+// after Reset. The stored fields take at most 8 KiB.
 func (b *BodyReader) KeepTrailers() { b.chunk.keep = true }
 
 // ExpectTrailers is to be called after Reset, for a body with a length. It says that a trailer section and an empty
@@ -483,7 +486,8 @@ func (b *BodyReader) ExpectTrailers() { b.trailed, b.chunk.state = true, trailer
 // ExpectsTrailers reports whether ExpectTrailers was called.
 func (b *BodyReader) ExpectsTrailers() bool { return b.trailed }
 
-// LacksOnlyTrailers reports whether a body with a length is whole, and nothing of the trailers that it expects has come.
+// LacksOnlyTrailers reports whether all content has been read, but the trailers announced by ExpectTrailers have not
+// begun to arrive.
 func (b *BodyReader) LacksOnlyTrailers() bool {
 	return b.trailed && b.left == 0 && b.chunk.state == trailerStart && len(b.chunk.trailer) == 0
 }

@@ -14,8 +14,9 @@
 //	out = http1.AppendRequest(out[:0], &req, &http1.Forward{Client: addr, KeepAlive: true})
 //	out = http1.AppendChunk(out, data)       // if req.Body.Kind == http1.Chunked
 //
-// All slices point into the caller's buffer, or into a copy if something was repaired or escaped. A head may arrive in any pieces, and move between calls. The
-// result is the same as if it had come at once, and so is the amount of work.
+// All slices point into the caller's buffer, or into a copy if something was repaired or escaped. A head may arrive in
+// pieces of any size, and the caller may move its buffer between calls. Neither changes the result or the amount of
+// work.
 //
 // # Promises
 //
@@ -37,14 +38,15 @@
 //
 // # Where it is stricter than the RFCs, and where not
 //
-// These are refused although a recipient may accept or repair them: empty elements in Transfer-Encoding, and in
-// requests identical repeated Content-Lengths and a single LF as line end. A host is a name of letters, digits, ".",
-// "-" and "_", or an address. A target has no "#"; "\" and "%00" are refused in its path, since servers disagree about
-// them. A request with a minor version above 1 gets 505.
+// The RFCs let a recipient accept or repair some things that this package refuses. In any message, it refuses empty
+// elements in Transfer-Encoding. In a request, it also refuses a repeated Content-Length with the same value, and LF
+// alone as a line end. A host must be an IP address, or consist of letters, digits, ".", "-" and "_". A target must not
+// contain "#". Its path must not contain "\" or "%00", since servers disagree about them. A request with a minor
+// version above 1 gets 505.
 //
-// Accepted: bytes above 0x7f in field values, passed on as they are, and in a target, where they are escaped; an empty
-// Expect; and a status line without the space behind its code. A request with a coding that is not implemented gets 501 even if chunked does not follow, where RFC
-// 9112, 6.3 asks for 400.
+// Bytes above 0x7f are accepted: in a field value they are passed on as they are, and in a target they are escaped. An
+// empty Expect is accepted too, and so is a status line without the space after its code. A request with an unknown
+// transfer coding gets 501 even if chunked does not follow, although RFC 9112, 6.3 asks for 400 in that case.
 //
 // # Not here
 //

@@ -7,8 +7,9 @@ import (
 // An Error says why a message was refused. All values are predeclared: returning one allocates nothing, and two
 // may be compared by pointer.
 //
-// The parsers return *Error, never an error interface; test it against nil before turning it into an error.
-// After any error nothing that follows on the connection can be trusted: answer (a request) and close.
+// The parsers return *Error, never an error interface; test it against nil before turning it into an error. After any
+// error, the rest of the connection's bytes cannot be trusted, so the caller must close it. If the faulty message was a
+// request, the caller sends the error response first.
 type Error struct {
 	Status int    // what to answer the client with: 400, 413, 414, 417, 431, 501, 505; always 502 for a response
 	Reason string // a short stable name such as "cl-and-te", for logs, counters and tests
@@ -74,7 +75,7 @@ const (
 	codes
 )
 
-// refused has the client's response for each code.
+// refused maps each code to the Error for a request that has this fault.
 var refused = [codes]Error{
 	emptyLine:          {400, "empty-line", emptyLine},
 	badMethod:          {400, "method", badMethod},
@@ -140,25 +141,31 @@ var badGateway = func() (t [codes]Error) {
 // Limits bound what one message may cost. They apply to requests and responses alike. The zero value means
 // the defaults.
 type Limits struct {
-	Head   int   // bytes of start line and fields with their line ends; more: 431. 0 means DefaultHead, at most MaxHead
-	Line   int   // bytes of the request or status line without CRLF; more: 414. 0 means DefaultLine
-	Fields int   // number of field lines; more: 431. 0 means DefaultFields, at most MaxFields
-	Body   int64 // Content-Length of a request, in bytes; more: 413. 0 means no limit
+	// Head bounds the bytes of the start line and the fields, including their line ends. A request with more gets
+	// status 431. 0 means DefaultHead.
+	Head int
+	// Line bounds the bytes of the request or status line, without its CRLF. A request with more gets status 414. 0
+	// means DefaultLine.
+	Line int
+	// Fields bounds the number of field lines. A request with more gets status 431. 0 means DefaultFields.
+	Fields int
+	// Body bounds the Content-Length of a request. A request with more gets status 413. 0 means no limit at all.
+	Body int64
 }
 
-// Defaults of Limits, and bounds that it cannot exceed: greater values count as these.
+// The defaults and maximums of Limits. A limit above its maximum is lowered to that maximum.
 const (
 	DefaultHead   = 16 << 10
 	DefaultLine   = 8 << 10
 	DefaultFields = 100
 
-	MaxHead   = 1<<16 - 1 // bytes: places in a head are kept in 16 bits
+	MaxHead   = 1<<16 - 1 // in bytes; offsets into a head are stored in 16 bits
 	MaxFields = 1<<12 - 1
 )
 
 // Implementation constants.
 const (
-	maxMethod   = 32   // bytes of a method; RFC 9112, 3: longer than any known one is 501
+	maxMethod   = 32   // bytes of a method; a longer one gets status 501 (RFC 9112, 3)
 	maxOptions  = 32   // field names in Connection; few, because each is compared with every field of the head
 	maxChunkExt = 256  // bytes of the extensions of one chunk (RFC 9112, 7.1.1)
 	maxTrailer  = 8192 // bytes of the trailer section (RFC 9112, 7.1.2)

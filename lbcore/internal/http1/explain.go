@@ -68,7 +68,7 @@ func (e *Error) Flaw() string {
 	return flaws[e.code]
 }
 
-// maxShownName bounds a name in an explanation.
+// maxShownName is the most bytes of a header's name that Explain shows.
 const maxShownName = 64
 
 // Explain is like Flaw, but adds the name of the header at fault. The text never contains a header's value. Call it

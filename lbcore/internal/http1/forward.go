@@ -13,38 +13,38 @@ type Forward struct {
 	Proto  []byte // "http" or "https", for X-Forwarded-Proto; empty: left out
 	Hop    []byte // our element of Forwarded (RFC 7239, 4), as "for=192.0.2.1;proto=http"; empty: left out
 
-	// Trusted says that the client is a proxy to be believed. Then Client is appended to its X-Forwarded-For,
-	// and Hop to its Forwarded. Its other X-Forwarded-* are sent on, and replace ours. Otherwise all of them
-	// are dropped, so that no client can lie about itself.
+	// Trusted says that the client is a trusted proxy. Client is then appended to the request's X-Forwarded-For, and
+	// Hop to its Forwarded. The request's other X-Forwarded-* fields are sent on in place of ours. If Trusted is false,
+	// all these fields are dropped from the request, so that no client can lie about itself.
 	Trusted bool
 
 	AddrField string // the name of a field that is set to Addr, replacing the client's value; empty: none
 	Addr      []byte
 
-	IDField string // the name of a field that is set to ID in the same way
+	IDField string // the name of a field that is set to ID, replacing the client's value; empty: none
 	ID      []byte
 
-	HostField string // the name of a field that is set to the host that the client asks for, in the same way
+	HostField string // the name of a field that is set to Request.Host, replacing the client's value; empty: none
 
 	Trace    []byte // the traceparent to send (W3C Trace Context) in place of the client's; empty: the client's
 	NewTrace bool   // Trace begins a new trace, so the client's tracestate is dropped
 
 	Host      []byte  // the Host to send when the client (HTTP/1.0) gave none
-	SetHost   []byte  // the Host to send in any case; empty: the client's
+	SetHost   []byte  // replaces the client's Host, unless it is empty
 	Target    []byte  // the target to send, in origin-form; empty: the client's
-	Set       *Fields // changes of fields, which also override the fields that we add; nil: none
+	Set       *Fields // edits of the header fields, which also override those that we add; may be nil
 	Via       []byte  // our pseudonym, appended as "Via: 1.1 <pseudonym>" (RFC 9110, 7.6.3); empty: left out
 	HTTP2     bool    // the request came in HTTP/2, and Via says so
-	HTTP3     bool    // the same for HTTP/3
-	Trailers  bool    // trailers are sent on, and Trailer with them
+	HTTP3     bool    // the request came in HTTP/3, and Via says so
+	Trailers  bool    // forward the Trailer field, because the trailers are forwarded too
 	Expect100 bool    // pass the client's Expect: 100-continue on; false if the caller answers it itself
-	Upgrade   bool    // ask for the protocols of Request.Upgrade, if there are any
+	Upgrade   bool    // forward the client's request to switch protocols (Request.Upgrade), if it made one
 	KeepAlive bool    // false adds Connection: close
 }
 
-// AppendRequest appends the head to send to a backend: always HTTP/1.1 in origin-form, without hop-by-hop
-// fields and those that Connection names, with framing fields of our own making: Content-Length, or
-// Transfer-Encoding: chunked, in which case the content must be sent with AppendChunk and LastChunk.
+// AppendRequest appends the head to send to a backend, which is always HTTP/1.1 in origin-form. It leaves out
+// hop-by-hop fields and those that Connection names, and writes its own Content-Length or Transfer-Encoding. If r.Body
+// is Chunked, the caller must send the content with AppendChunk and LastChunk.
 func AppendRequest(dst []byte, r *Request, f *Forward) []byte {
 	dst = append(dst, r.Method...)
 	dst = append(dst, ' ')
@@ -76,10 +76,10 @@ func AppendRequest(dst []byte, r *Request, f *Forward) []byte {
 		drop &^= 1 << fieldTrailer
 	}
 	if len(f.Client) > 0 {
-		drop |= 1 << fieldForwardedFor // written again, as one line
+		drop |= 1 << fieldForwardedFor // appendForwarded merges the client's lines and our value into one line
 	}
 	if len(f.Hop) > 0 {
-		drop |= 1 << fieldForwarded // also written again as one line
+		drop |= 1 << fieldForwarded // appendForwarded writes this field anew, too
 	}
 	f.Set.replaces(&r.head)
 	hops := r.MaxForwards()
@@ -150,10 +150,10 @@ func (h *head) remove(field string) {
 	}
 }
 
-// appendFields appends all fields but those in drop and those that Connection names. Lines that stand together
-// and need no change are copied at once.
+// appendFields appends all fields but those in drop and those that Connection names. Adjacent lines that need no change
+// are copied with a single append.
 func (h *head) appendFields(dst []byte, drop fieldSet) []byte {
-	from, to := 0, 0 // lines to copy
+	from, to := 0, 0 // h.buf[from:to] holds unchanged lines that have yet to be appended
 	for i := range h.fields {
 		f := &h.fields[i]
 		if drop.has(f.id) || f.named {
@@ -221,7 +221,7 @@ func appendField(dst []byte, name string, value []byte) []byte {
 	return append(dst, "\r\n"...)
 }
 
-// appendVia names the version in which the message came (RFC 9110, 7.6.3).
+// appendVia appends a Via line with our pseudonym and the HTTP version of the received message (RFC 9110, 7.6.3).
 func appendVia(dst []byte, minor int, pseudonym []byte) []byte {
 	if len(pseudonym) == 0 {
 		return dst
@@ -246,9 +246,9 @@ func appendFraming(dst []byte, b Body) []byte {
 // maxUpgrade bounds the protocols of one Upgrade field, in bytes.
 const maxUpgrade = 128
 
-// protocols returns the value of Upgrade if Connection names it and it is one line of well-formed protocols
-// (RFC 9110, 7.8) that may be switched to; nil otherwise. HTTP/2 without TLS is not among them, since requests
-// inside it would bypass every rule.
+// protocols returns the value of the Upgrade field (RFC 9110, 7.8), or nil if the upgrade is not acceptable. Connection
+// must name the field, and the field must be a single line of well-formed protocols. An upgrade to HTTP/2 is not
+// acceptable, since the requests inside it would bypass every rule.
 func (h *head) protocols() []byte {
 	if !h.upgrade || !h.seen.has(fieldUpgrade) {
 		return nil

@@ -32,7 +32,7 @@ type field struct {
 
 // head is what requests and responses share: the fields and the state of the scan.
 type head struct {
-	buf    []byte // the bytes seen so far, at least up to at
+	buf    []byte // the input so far; the scan has read buf[:at]
 	fields []field
 	at     int // next byte to look at
 	line   int // start of the line that is being scanned
@@ -43,10 +43,10 @@ type head struct {
 
 	response bool // the head is a response's, for which the rules differ a little; see addField
 
-	seen      fieldSet         // IDs seen
+	seen      fieldSet         // the known fields that have occurred in this head
 	lastIndex [fieldIDs]uint16 // for each ID in seen, the index in fields of the last field with that ID
 
-	close, keepAlive, upgrade bool // connection options
+	close, keepAlive, upgrade bool // whether the Connection field lists each of these options
 }
 
 // usualFields is the number of fields that a new head has room for.
@@ -96,8 +96,8 @@ func (h *head) limits(lim *Limits) Limits {
 	return l
 }
 
-// startLine returns the part of the buffer that the first line may take. full says that this is the longest
-// line allowed.
+// startLine returns h.buf, cut off where the request or status line would exceed its limit. full says that the buffer
+// reaches this limit, so a line that has not ended within it is too long.
 func (h *head) startLine(lim Limits) (line []byte, full bool) {
 	most := min(h.line+lim.Line+len("\r\n"), lim.Head)
 	n := min(len(h.buf), most)
@@ -167,7 +167,7 @@ func (h *head) fieldLines(b []byte, maxFields int) (done bool, c code) {
 	}
 }
 
-// lineEnd returns the length of the line end at b[i], where text has ended: (0, ok) means that more bytes are needed.
+// lineEnd returns the length of the line terminator that must begin at b[i]. (0, ok) means that more bytes are needed.
 func (h *head) lineEnd(b []byte, i int) (n int, c code) {
 	if i+1 < len(b) && b[i] == '\r' && b[i+1] == '\n' {
 		return 2, ok
@@ -208,7 +208,7 @@ func nameError(c byte) code {
 	return badName
 }
 
-// addField keeps the field line whose line end is at b[stop].
+// addField records the field line b[h.line:stop] in h.fields. stop is the offset of the line's terminator.
 func (h *head) addField(b []byte, stop int) code {
 	id, alias := lookup(b[h.line:h.mark])
 	// A request field such as X_Real_IP is dropped, and the request is not refused. No proxy spells the name with "_",
@@ -292,14 +292,14 @@ type Fields struct {
 	fold  bool     // "_" in a name counts as "-"
 }
 
-// Edit says what Fields change.
+// Edit lists the header fields to set, add and remove. NewEdit compiles it into Fields.
 type Edit struct {
 	Set, Add [][2]string // name and value; Set replaces lines of the same name
 	Remove   []string
 }
 
-// NewFields makes Fields that are set in every response, and replace those of the same names. The error names a
-// field that is not valid, or that this package writes itself.
+// NewFields returns Fields that set the listed names and values in a response, replacing fields of the same names. It
+// fails if a field is invalid, or is one that this package writes itself.
 func NewFields(list [][2]string) (*Fields, error) { return NewEdit(Edit{Set: list}, false) }
 
 // NewEdit makes Fields for requests or for responses. In requests, "_" in a name counts as "-", since servers
@@ -489,8 +489,9 @@ const (
 	hopByHop fieldSet = 1<<fieldConnection | 1<<fieldKeepAlive | 1<<fieldProxyConnection | 1<<fieldTE | 1<<fieldTrailer |
 		1<<fieldTransferEncoding | 1<<fieldUpgrade | 1<<fieldHTTP2Settings
 
-	// rewritten are the fields of a request that AppendRequest writes itself, and Proxy, which
-	// CGI-like backends would take for their HTTP_PROXY setting (CVE-2016-5385 and others).
+	// rewritten are request fields that are never copied from the client. AppendRequest writes Host, Content-Length and
+	// Expect itself. Proxy is dropped because CGI-like backends would take it for their HTTP_PROXY setting
+	// (CVE-2016-5385 and others).
 	rewritten fieldSet = 1<<fieldHost | 1<<fieldContentLength | 1<<fieldExpect | 1<<fieldProxy
 
 	// forwarded are fields that an untrusted client must not send about itself.
@@ -546,11 +547,11 @@ func lookup(name []byte) (id fieldID, alias bool) {
 	return id, id != fieldOther && bytes.IndexByte(name, '_') >= 0
 }
 
-// Classes of bytes, as bits of class.
+// Character classes. The table class holds, for each byte, the bits of the classes to which it belongs.
 const (
 	isToken  = 1 << iota // tchar (RFC 9110, 5.6.2)
-	isTarget             // visible ASCII but "#": what a request target may hold here
-	isHost               // letters, digits, "-", ".", "_": what a registered name or an IPv4 address may hold here
+	isTarget             // allowed in a request target: visible ASCII except "#"
+	isHost               // allowed in a host name or IPv4 address: letters, digits, "-", "." and "_"
 	isHex
 	isDigit
 )
@@ -620,8 +621,8 @@ func tokenOnly(b []byte) bool {
 	return true
 }
 
-// skipText returns the place of the first byte in b[i:] that may not stand in a field value (RFC 9110, 5.5):
-// a control byte other than HTAB. Bytes above 0x7f (obs-text) are text. Eight bytes at a time.
+// skipText returns the index of the first byte at or after i that is not allowed in a field value (RFC 9110, 5.5), or
+// len(b). Only control bytes other than HTAB are not allowed. For speed, it tests eight bytes at a time.
 func skipText(b []byte, i int) int {
 	const ones, tops = 0x0101010101010101, 0x8080808080808080
 	for i+8 <= len(b) {
@@ -657,7 +658,7 @@ func trim(b []byte) []byte {
 	return b
 }
 
-// parseDigits reads 1*DIGIT as a number below 2^63; false for anything else.
+// parseDigits parses a decimal number below 2^63. ok is false unless b consists of 1 to 19 digits and is in range.
 func parseDigits(b []byte) (n int64, ok bool) {
 	if len(b) == 0 || len(b) > 19 {
 		return 0, false

@@ -9,12 +9,13 @@ import (
 
 // This file combines several Fields into one, for a single message.
 
-// Reset empties f, and keeps its memory. requests is as for NewEdit.
+// Reset empties f, and keeps its memory. requests says that f will edit a request, where "_" in a name counts as "-".
 func (f *Fields) Reset(requests bool) {
 	f.names, f.lines, f.fold = f.names[:0], f.lines[:0], requests
 }
 
-// Merge adds the changes of o, which may be nil. What o sets or removes replaces the lines that f has so far.
+// Merge adds the changes of o, which may be nil, to f. If o sets or removes a field, f's own lines for that field are
+// dropped.
 func (f *Fields) Merge(o *Fields) {
 	if o == nil {
 		return
@@ -70,7 +71,8 @@ type Substitution struct {
 	Replacement []byte // a valid field value, with $1 for groups
 }
 
-// Substitute makes f apply s to the lines that the message would have after f's changes so far.
+// Substitute applies s to a field of h, and records the result in f. It works on the field's values as they are after
+// the changes that f already holds.
 func (h *head) Substitute(f *Fields, s *Substitution) {
 	if !slices.Contains(f.names, s.Name) {
 		before := len(f.lines)
@@ -110,9 +112,9 @@ func (r *Request) DropField(i int) { r.fields[i].named = true }
 // Remove makes f remove a field. lower is its name in lower case.
 func (f *Fields) Remove(lower string) { f.Merge(&Fields{names: []string{lower}}) }
 
-// DropMatching keeps the fields whose names match a pattern from being sent on, except those that this package needs.
-// In a request, a name is also matched with its punctuation replaced by "-", since apps that see fields as CGI
-// variables cannot tell the two spellings apart.
+// DropMatching drops the fields whose names match one of the patterns. It spares those that this package handles
+// itself, such as Host and Date. In a request, a name is also matched with its punctuation replaced by "-", since apps
+// that see fields as CGI variables cannot tell the two spellings apart.
 func (h *head) DropMatching(patterns []*regexp.Regexp) {
 	const needed = hopByHop | rewritten | 1<<fieldDate
 	for _, p := range patterns {

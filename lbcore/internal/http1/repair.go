@@ -2,8 +2,9 @@ package http1
 
 import "bytes"
 
-// The strict parser refuses some response heads that have only one meaning. Such a head is copied in clean form, and the
-// strict parser reads the copy. So a clean head costs nothing more, and nothing goes on that the strict parser refuses.
+// The strict parser refuses some response heads that are untidy but unambiguous. Such a head is copied in clean form,
+// and the strict parser then reads the copy. So repairs cost nothing for a clean head, and whatever is forwarded has
+// passed the strict parser.
 //
 // These are repaired:
 //   - empty lines before the status line, other white space in it, and versions other than 1.0 and 1.1;
@@ -25,8 +26,9 @@ type repairer struct {
 	at     int // next byte to look at
 }
 
-// headLength returns the length of the head at the start of b, or 0 if it is incomplete. It refuses at once bytes that
-// do not begin with "HTTP/", since another protocol may never send the empty line that ends a head.
+// headLength returns the length of the head at the start of b, or 0 if it is incomplete. If b does not begin with
+// "HTTP/", it fails without waiting for more bytes, since another protocol may never send the empty line that ends a
+// head.
 func (p *repairer) headLength(b []byte) (int, code) {
 	const protocol = "HTTP/"
 	for ; p.at < len(b); p.at++ {
@@ -80,8 +82,8 @@ func appendRepaired(dst, head []byte) []byte {
 	return append(dst, "\r\n"...)
 }
 
-// appendRepairedStatus appends a status line without its end. An unknown version becomes 1.0, so that the connection
-// is kept only if the backend says so.
+// appendRepairedStatus appends a status line in clean form, without CRLF. An unknown version becomes 1.0, so that the
+// connection is reused only if the backend sends Connection: keep-alive.
 func appendRepairedStatus(dst, line []byte) []byte {
 	version, rest := cutWord(line)
 	status, reason := cutWord(rest)

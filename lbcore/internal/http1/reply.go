@@ -10,11 +10,11 @@ type ResponseOptions struct {
 	Minor     int     // the client's minor HTTP version: 0 or 1, from Request.Minor
 	KeepAlive bool    // the client's connection stays open after this response
 	Date      []byte  // IMF-fixdate to add where the backend gave no Date (RFC 9110, 6.6.1); empty: none is added
-	Via       []byte  // our pseudonym, appended as in Forward; empty: left out
+	Via       []byte  // our name for the Via field; empty: no Via is added
 	Trailers  bool    // forward the Trailer field if the body is chunked, because the trailers are forwarded too
 	Stream    bool    // both sides use HTTP/2, so Trailers also applies to bodies that are not chunked
 	Set       *Fields // fields to set in the final response; nil: none
-	Lines     []byte  // field lines, each with its CRLF, that the final response gains; empty: none
+	Lines     []byte  // extra field lines for the final response, each with its CRLF; may be empty
 }
 
 // Framing returns how the body of r must be framed for the client: as it came, except for chunked and
@@ -65,7 +65,7 @@ func AppendResponse(dst []byte, r *Response, p *ResponseOptions) []byte {
 	dst = append(p.Set.Append(dst), p.Lines...)
 
 	body := p.Framing(r)
-	if body.Kind == None && r.ContentLength >= 0 && !r.noContent() { // HEAD and 304: RFC 9110, 8.6
+	if body.Kind == None && r.ContentLength >= 0 && !r.noContent() { // HEAD and 304 keep the length (RFC 9110, 8.6)
 		dst = appendFraming(dst, Body{Kind: Length, Length: r.ContentLength})
 	}
 	dst = appendFraming(dst, body)

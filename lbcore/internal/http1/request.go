@@ -11,8 +11,8 @@ type Request struct {
 	head
 
 	Method    []byte // a token, case-sensitive
-	Target    []byte // in ASCII: origin-form ("/a?b"; an absolute-form may leave "?b", which means "/?b") or "*"
-	Host      []byte // host[:port] of the absolute-form, else of Host; empty only in HTTP/1.0
+	Target    []byte // path and query in ASCII, or "*"; "http://host?b" yields "?b", which stands for "/?b"
+	Host      []byte // host[:port] from an absolute target, or else from Host; can be empty only in HTTP/1.0
 	Minor     int    // 0 or 1: HTTP/1.Minor
 	Body      Body   // None, Length or Chunked
 	KeepAlive bool   // the client wants to keep the connection (RFC 9112, 9.3)
@@ -26,10 +26,12 @@ type Request struct {
 // A span is a range of bytes in head.buf.
 type span struct{ start, end int }
 
-// Parse reads the head of a request at the start of buf. It returns the length of the head once it is complete,
-// (0, nil) while it is not, and an error as soon as one can be known. After (0, nil) call it again with the same
-// bytes and more behind them; they may have moved. It goes on where it stopped, so that slow senders cost no more
-// than fast ones. After n > 0 or an error, the next call starts a new message. A nil lim means the defaults.
+// Parse reads the head of a request at the start of buf, and returns its length. It returns (0, nil) if the head is
+// incomplete, and an error as soon as it finds a fault. A nil lim means the defaults.
+//
+// After (0, nil), call Parse again with the same bytes followed by new ones; the buffer may have moved. Parse resumes
+// where it stopped, so slow senders cost no more than fast ones. After n > 0 or an error, the next call starts a new
+// message.
 func (r *Request) Parse(buf []byte, lim *Limits) (n int, err *Error) {
 	if r.state == stateStart || r.state == stateEnd {
 		r.Reset()
@@ -180,7 +182,8 @@ func (r *Request) start(b []byte) (started bool, c code) {
 
 const http11 = "HTTP/1.1\r\n"
 
-// version reads HTTP-version and CRLF at the start of b. HTTP/1.0 and 1.1 only; others are 505 once complete.
+// version reads the HTTP version and the CRLF at the start of b. It accepts only HTTP/1.0 and HTTP/1.1. Any other
+// well-formed version gets status 505, once its CRLF has arrived.
 func version(b []byte) (minor int, done bool, c code) {
 	if len(b) >= len(http11) {
 		switch string(b[:len(http11)]) {
@@ -226,7 +229,7 @@ func (r *Request) finish(lim Limits) code {
 		return c
 	}
 	r.KeepAlive = r.persistent(r.Minor)
-	if r.seen.has(fieldExpect) && len(r.last(fieldExpect)) > 0 { // an empty list expects nothing
+	if r.seen.has(fieldExpect) && len(r.last(fieldExpect)) > 0 { // an empty Expect field is ignored
 		if !equalFold(r.last(fieldExpect), "100-continue") {
 			return otherExpect
 		}
@@ -253,8 +256,8 @@ func escapeNonASCII(target []byte) []byte {
 	return escaped
 }
 
-// chooseHost requires exactly one valid Host in HTTP/1.1 (RFC 9112, 3.2). The authority of an absolute-form
-// replaces it (3.2.2).
+// chooseHost sets r.Host. An HTTP/1.1 request must have a valid Host field (RFC 9112, 3.2). If the target is an
+// absolute URL, the host in that URL takes precedence (3.2.2).
 func (r *Request) chooseHost() code {
 	if !r.seen.has(fieldHost) {
 		if r.Minor == 1 {
@@ -289,9 +292,9 @@ func (r *Request) setSlices() {
 	}
 }
 
-// splitTarget judges the request target (RFC 9112, 3.2), once the request line is complete. It is known to
-// have no "#", space or control character. What remains in r.target is the origin-form; r.host is the authority of an
-// absolute-form.
+// splitTarget validates the request target (RFC 9112, 3.2). If the target is an absolute URL, it puts the authority
+// into r.host, and leaves the path and query in r.target. requestLine has already refused "#", spaces and control
+// characters.
 //
 // Some bytes in the path are refused although the grammar allows them, because servers disagree about them:
 // "%00", and "\", which some take for "/". Other characters outside RFC 3986 (as |, " or a % that begins no escape)
@@ -355,8 +358,8 @@ func checkPath(target []byte) code {
 	return ok
 }
 
-// validHost accepts uri-host [ ":" port ] (RFC 9110, 7.2), stricter than RFC 3986: a name or an IPv4 address of
-// letters, digits, "-", "." and "_", or an IPv6 address in brackets; a port up to 65535.
+// validHost reports whether b is a host with an optional port of up to 65535 (RFC 9110, 7.2). It is stricter than RFC
+// 3986: the host must be an IPv6 address in brackets, or consist of letters, digits, "-", "." and "_".
 func validHost(b []byte) bool {
 	i := 0
 	if len(b) > 0 && b[0] == '[' {

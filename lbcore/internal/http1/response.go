@@ -15,7 +15,7 @@ type Response struct {
 	Body          Body   // what follows on the wire: None for 1xx, 204, 304 and responses to HEAD
 	ContentLength int64  // value of Content-Length, -1 if absent; also set where Body is None, as for HEAD
 	KeepAlive     bool   // the backend's connection may be used again once this, the final response, has been read
-	Upgrade       []byte // what a 101 switches to: after this head, the connection is no longer HTTP; else nil
+	Upgrade       []byte // the protocols that a 101 response switches to; nil for any other status
 
 	reason span
 	repair repairer
@@ -28,7 +28,8 @@ type RequestInfo struct {
 }
 
 // Parse reads the head of a response at the start of buf, as Request.Parse does. Every error has Status 502. Interim
-// responses (1xx) are reported like others: see Interim. A 101 is an error unless it switches to what was asked for.
+// responses (1xx) are reported like others: see Interim. A 101 is an error unless it switches to protocols that are
+// listed in asked.Upgrade.
 func (r *Response) Parse(buf []byte, lim *Limits, asked RequestInfo) (n int, err *Error) {
 	if r.state == stateStart && !r.repair.active || r.state == stateEnd {
 		r.Reset()
@@ -75,7 +76,7 @@ func (r *Response) parseOrRepair(buf []byte, lim Limits, asked RequestInfo) (int
 // Interim reports whether another response to the same request follows: 1xx, but not 101.
 func (r *Response) Interim() bool { return r.Status < 200 && r.Status != 101 }
 
-// Remove keeps the i-th field line from the client.
+// Remove drops the i-th field line, so that it is not forwarded to the client.
 func (r *Response) Remove(i int) { r.fields[i].named = true }
 
 // ConnAuth reports whether the response asks the client to authenticate its whole connection: see isConnAuth.
@@ -232,7 +233,7 @@ var reasons = [600]string{
 	505: "HTTP Version Not Supported", 507: "Insufficient Storage", 511: "Network Authentication Required",
 }
 
-// otherReasons stand for statuses that have no name here, by class.
+// otherReasons has the reason phrases for statuses that are missing from reasons. The index is the first digit.
 var otherReasons = [6]string{2: "Success", 3: "Redirection", 4: "Client Error", 5: "Server Error"}
 
 // reasonOf returns the name of a status from 200 to 599.
@@ -250,13 +251,13 @@ type LocalReply struct {
 	Type      string  // Content-Type of Body
 	Body      []byte  // left out for HEAD, 204 and 304
 	NoStore   bool    // adds Cache-Control: no-store
-	CloseConn bool    // adds Connection: close; without it the connection of a HTTP/1.0 client must be closed all the same
+	CloseConn bool    // adds Connection: close; set it for an HTTP/1.0 client, as the reply never says keep-alive
 	HeadOnly  bool    // the request was HEAD
-	Set       *Fields // changes of fields; they override the reply's own, except the Cache-Control of NoStore
+	Set       *Fields // edits of the header fields; they override the reply's own, except as MayCache says
 
 	RetryAfter int    // seconds; 0: the field is left out
 	Challenge  string // WWW-Authenticate; empty: none
-	MayCache   bool   // Set may override the Cache-Control of NoStore, too
+	MayCache   bool   // lets a Cache-Control in Set override NoStore; otherwise NoStore wins
 }
 
 // AppendLocalReply appends a whole response.

@@ -23,10 +23,11 @@ import (
 // /64, and can send from any address in it.
 const DefaultPrefix6 = 64
 
-// Key is a source. Keys that differ in Of are different whatever their address.
+// Key identifies a source, such as a client's IPv4 address or IPv6 network. Keys with the same address but different
+// values of Of are counted separately.
 type Key struct {
 	hi, lo uint64
-	Of     uint32 // separates keys with the same address: the number of a limit, or the length of the prefix
+	Of     uint32 // chosen by the caller: the number of a limit, or the length of the IPv6 prefix
 }
 
 // KeyOf returns the source that the address a belongs to. a is in the form of As16. The source is all of an
@@ -65,13 +66,13 @@ func NewRate(r *route.Rate) Rate {
 // On reports whether there is a limit.
 func (r Rate) On() bool { return r.every > 0 }
 
-// take takes one token from a bucket at the time now. full is the time at which the bucket will be full again,
-// and then is its new value. If the bucket is empty, nothing is taken, and wait is the time until the next
-// token.
+// take takes one token from a bucket at the time now. The argument full is the time at which the bucket will be full
+// again, and the result then is the new value of that time. If the bucket is empty, nothing is taken, and wait is the
+// time until the next token.
 //
-// This is the generic cell rate algorithm (GCRA), which stores only one word for a bucket: the time at which it will be
-// full again. That time is at most r.room, plus the refill time of debt tokens, after now. A later time was computed
-// with another rate, or by a loop whose clock is ahead, and is cut to this bound.
+// This is the generic cell rate algorithm (GCRA), in which that time is the whole state of a bucket. take first caps
+// the time at now + r.room + r.Cost(debt), where debt counts the tokens that other processes have taken beyond the
+// burst. A later time can only come from another rate, or from a loop whose clock is ahead.
 func (r Rate) take(full, now time.Duration, debt uint16) (then, wait time.Duration) {
 	full = r.cut(full, now, debt)
 	if late := full + r.every - now - r.room; late > 0 {
@@ -84,7 +85,7 @@ func (r Rate) cut(full, now time.Duration, debt uint16) time.Duration {
 	return min(max(full, now), now+r.room+r.Cost(int(debt)))
 }
 
-// Bounds of the sources that a Buckets remembers.
+// The minimum, default and maximum number of sources that a Buckets has room for.
 const (
 	MinSources     = 1 << 10
 	DefaultSources = 1 << 16
@@ -119,7 +120,8 @@ type set struct {
 	entries [ways]entry
 }
 
-// entry is free once the time full has passed. So the zero value is free.
+// entry is the token bucket of one source. It is free for reuse once the time in its field full has passed, so the zero
+// value is free.
 type entry struct {
 	hi, lo uint64 // hi, lo and of are the Key, spelled out so that taken and debt fit into a Key's padding
 	of     uint32
@@ -144,8 +146,8 @@ func NewBuckets(n int) *Buckets {
 
 func (b *Buckets) setOf(k Key) uint64 { return k.hash(b.seed) & uint64(len(b.sets)-1) }
 
-// Take lets the source k do one thing under rate r, at the time now. All callers must count now from the same
-// moment. If k must wait, wait is how long, and else 0.
+// Take takes one token from the bucket of source k, which refills at rate r, and returns 0. If the bucket is empty, it
+// returns the time until the next token. All callers must measure now from the same origin.
 func (b *Buckets) Take(k Key, r Rate, now time.Duration) (wait time.Duration) {
 	i := b.setOf(k)
 	s := &b.sets[i]
@@ -213,8 +215,8 @@ func NewConns() *Conns {
 
 func (c *Conns) part(k Key) *connPart { return &c.parts[k.hash(c.seed)%connParts] }
 
-// Enter counts a connection of k. If k already has the limit of most connections, in this and the other processes
-// together, Enter returns false and counts nothing.
+// Enter counts a new connection of source k. The argument most limits k's connections in all processes together. If k
+// has already reached that limit, Enter returns false and counts nothing.
 func (c *Conns) Enter(k Key, most int) bool {
 	if others := c.others.Load(); others != nil {
 		most -= int((*others)[k])

@@ -37,7 +37,8 @@ func (b *Buckets) Peek(k Key, r Rate, now time.Duration) (wait time.Duration, ha
 	if !e.is(k) {
 		return 0, !b.mustKeep(e, r, now)
 	}
-	// Store the bounded time. Otherwise, after a change of the rate, the wait would begin anew with each call.
+	// Store the capped time. After a change of the rate, e.full may lie far beyond the cap. Each call would then cap it
+	// relative to a later now, and the wait would not shrink.
 	e.full = r.cut(e.full, now, e.debt)
 	_, wait = r.take(e.full, now, e.debt)
 	return wait, true

@@ -9,14 +9,14 @@ import (
 // Several processes can enforce one limit together. Each process decides on its requests alone. From time to time, in
 // the background, it reports what it has allowed and learns what the other processes have allowed.
 
-// Source returns the first address of a source, in the form of As16.
+// Source returns the key's address in the form of netip.Addr.As16. For an IPv6 network, this is its first address.
 func (k Key) Source() (a [16]byte) {
 	binary.BigEndian.PutUint64(a[:8], k.hi)
 	binary.BigEndian.PutUint64(a[8:], k.lo)
 	return a
 }
 
-// Cost returns how long n tokens take to come back.
+// Cost returns how long it takes to refill n tokens.
 func (r Rate) Cost(n int) time.Duration { return time.Duration(n) * r.every }
 
 // Collect calls f with each source that has taken tokens since the last call, and the number of those tokens. f must be
@@ -59,9 +59,9 @@ func (b *Buckets) each(block int, f func(*entry)) {
 	}
 }
 
-// Lower applies what other processes have allowed. It drains k's bucket so that the bucket is not full before the time
-// full, plus the refill time of the tokens that were taken here and not collected yet. It never adds tokens. If the
-// processes together have allowed too much, the bucket goes into debt.
+// Lower charges k's bucket for the requests that other processes have allowed. The argument full is the time at which
+// the bucket will be full again by their count. Lower postpones that time for the tokens that were taken here since the
+// last Collect. It never adds tokens. If the processes together have allowed too much, the bucket goes into debt.
 func (b *Buckets) Lower(k Key, r Rate, full, now time.Duration) {
 	s := &b.sets[b.setOf(k)]
 	s.mu.Lock()

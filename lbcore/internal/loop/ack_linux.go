@@ -2,9 +2,9 @@ package loop
 
 import "golang.org/x/sys/unix"
 
-// Once a socket has answered what it received, the kernel delays its acknowledgements by 40 ms or more, to send them
-// with the next answer. A peer without TCP_NODELAY holds a small write back until its last one is acknowledged (Nagle's
-// rule). So if that peer writes a message in two parts, both sides wait for each other.
+// Once a socket has replied to data, the kernel delays its ACKs by 40 ms or more, hoping to send them with the next
+// reply. A peer without TCP_NODELAY holds back a small write until its previous write is acknowledged (Nagle's
+// algorithm). So if that peer writes a message in two parts, both sides wait for each other.
 
 // ackState says whether the kernel may be delaying an acknowledgement.
 type ackState uint8
@@ -15,7 +15,8 @@ const (
 	ackPrompt                  // TCP_QUICKACK was set, so no acknowledgement is delayed until the next write
 )
 
-// Acknowledge makes the kernel acknowledge the bytes that have come, and those that come before the next write.
+// Acknowledge turns delayed ACKs off until the next write to the socket, and makes the kernel send any ACK that is
+// pending.
 func Acknowledge(fd int) { SetInt(fd, unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) }
 
 // Acknowledge is like the function [Acknowledge], for a socket of this loop. Call it when the peer must send more

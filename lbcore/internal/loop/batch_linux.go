@@ -15,15 +15,15 @@ import (
 //     for sockets that had little to read the last time.
 //   - [Loop.Write] collects small pieces, and sends them when there are enough of them, or when the round ends.
 //
-// The methods below keep the order of all bytes, so that a handler sees no difference. Without io_uring, each
-// call is made at once.
+// The methods below keep the order of all bytes, so that a handler sees no difference. Without io_uring, each read or
+// write is an immediate system call.
 const (
 	fewWrites    = 16               // the most writes in one batch; a larger batch would keep the peers waiting
-	pieceSize    = 4 << 10          // the most that one of these reads or writes moves
+	pieceSize    = 4 << 10          // the most bytes in one batched read or write
 	flushTimeout = 30 * time.Second // a closingSocket is given up if its peer acknowledges nothing for this long
 )
 
-// FewEvents is the number of events up to which a round does not batch its system calls. Tests change it.
+// FewEvents is the threshold for batching: only a round with more events than this uses io_uring. Tests change it.
 var FewEvents = 1
 
 // batches has the reads and writes of one round.
@@ -37,7 +37,7 @@ type batches struct {
 	sent    func(i int, result int32)
 }
 
-// socket is what the loop knows about a descriptor. The descriptor's number is its index.
+// socket is the loop's state for one descriptor. It is stored in batches.sockets, indexed by the descriptor's number.
 type socket struct {
 	registered bool  // the descriptor is registered with the loop
 	small      bool  // the last read returned less than pieceSize, so the next read may be batched
@@ -59,7 +59,7 @@ type leftover struct {
 type prefetched struct {
 	data  []byte
 	errno syscall.Errno // the error to report after data has been handed out
-	more  bool          // the socket may have more
+	more  bool          // the kernel may hold more bytes for this socket
 }
 
 type batchOp struct {
@@ -69,8 +69,8 @@ type batchOp struct {
 	room []byte
 }
 
-// begin sets up the io_uring. Old kernels, containers and careful administrators refuse that; the loop then works
-// without batching.
+// begin sets up the io_uring. That fails on old kernels, and where a container or the administrator has disabled
+// io_uring. The loop then works without batching.
 func (b *batches) begin() {
 	ring, err := newRing(batch)
 	if err != nil {
@@ -219,7 +219,8 @@ func (l *Loop) Holds(fd int) bool {
 	return a != nil && !a.empty()
 }
 
-// Direct stops reading ahead from a socket. It must be called before the socket is read by other means than Receive.
+// Direct stops the loop from reading ahead on a socket. Call it before reading the socket by other means than Receive,
+// such as splice.
 func (l *Loop) Direct(fd int) { l.batches.socket(fd).small = false }
 
 // Write is like the function [Write], for a socket of this loop. It may collect a small write, and send it later in the
@@ -270,8 +271,8 @@ func (l *Loop) CloseWrite(fd int) {
 	l.batches.socket(fd).closeWrite(fd)
 }
 
-// Reset is like the function [Reset], for a socket of this loop. It drops the collected bytes that the socket does not
-// take at once.
+// Reset is like the function [Reset], for a socket of this loop. It first tries once to send the bytes that Write has
+// collected, and drops those for which the socket has no room.
 func (l *Loop) Reset(fd int) {
 	if !l.Push(fd) {
 		l.batches.socket(fd).leftover.out = nil

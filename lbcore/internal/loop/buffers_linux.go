@@ -26,7 +26,7 @@ func memoryInfo(fd int) (info [unix.SK_MEMINFO_VARS]uint32) {
 // Buffered returns how much memory the kernel uses for the bytes that wait in a socket, in both directions.
 func Buffered(fd int) int64 {
 	info := memoryInfo(fd)
-	// A Unix socket has no queue for sending, but is charged for what its peer has not read.
+	// A Unix socket has no send queue. The kernel counts the bytes that its peer has not read in WMEM_ALLOC instead.
 	return int64(info[unix.SK_MEMINFO_RMEM_ALLOC]) + int64(max(info[unix.SK_MEMINFO_WMEM_QUEUED], info[unix.SK_MEMINFO_WMEM_ALLOC]))
 }
 
@@ -52,7 +52,8 @@ func ReceiveBufferOf(fd int) (ReceiveBuffer, bool) {
 		return ReceiveBuffer{}, false
 	}
 	memory := memoryInfo(fd)
-	// A socket that only receives has its Min_rtt from the handshake, which a busy peer may have delayed.
+	// If a socket only receives, Min_rtt comes from the handshake alone, which a busy peer may have delayed. So a later
+	// estimate is used if it is lower.
 	rtt := min(tcp.Min_rtt, cmp.Or(tcp.Rcv_rtt, tcp.Rtt))
 	promised := tcp.Rcv_ssthresh
 	if tcp.Rcv_wnd != unknownWindow {
@@ -68,14 +69,15 @@ func ReceiveBufferOf(fd int) (ReceiveBuffer, bool) {
 // maxSettable is the default of net.core.rmem_max. SO_RCVBUF silently cuts a larger window down to it.
 const maxSettable = 208 << 10
 
-// maxExcess is the most that a buffer may hold if Fit is to shrink it regardless of its contents. The peer can then
-// send nothing until the excess has been read.
+// maxExcess is the most queued bytes at which Fit may shrink a buffer below its contents. After such a shrink, the peer
+// can send nothing until the excess has been read.
 const maxExcess = 3 * DefaultWindow
 
-// Fit sizes the buffer for about the given window, and turns the kernel's autotuning off. spool is how many bytes the
-// buffer should be able to store for a slow reader; if that is more than window, it determines the size. Fit never
-// takes back room that the peer has been offered, or the kernel would drop bytes. It shrinks a buffer below its
-// contents only if they are small (maxExcess), as in the buffer with which each client begins.
+// Fit sizes the receive buffer for a TCP window of about window bytes, and turns the kernel's autotuning off. spool is
+// how many bytes the buffer should be able to store for a slow reader. The larger of the two determines the size.
+//
+// Fit never takes back room that the peer has been offered, because the kernel would then drop bytes. It shrinks a
+// buffer below its contents only if they are at most maxExcess bytes, as in the initial buffer of a connection.
 func (b ReceiveBuffer) Fit(window, spool int) {
 	window = max(window, 2*b.segment) // a sender waits until the window has room for a whole segment
 	room := max(window, spool)

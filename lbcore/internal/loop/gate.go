@@ -17,14 +17,14 @@ const (
 // before the stall, so a connection opened at the end of the round would time out at once.
 type timerGate struct {
 	last      time.Duration // when the previous round began
-	heldUntil time.Duration // when the wait after a standstill ends; 0 if there was none since the timers last ran
+	heldUntil time.Duration // timers wait until this time after a stall; 0 if there was none since they last ran
 	putOff    uint32        // number of rounds with a full batch since the timers last ran
 	manual    bool          // the clock is manual, so its jumps do not count as standstills
 }
 
-// open reports whether the timers run in the round that began at now. full says that the round has a full batch of
-// events. The timers are held back for at most maxPutOff such rounds and one standstill, so they still run in a loop
-// that is always behind.
+// open reports whether the timers run in the round that began at now. full says that epoll returned a full batch of
+// events in this round. Between two runs, the timers are held back for at most maxPutOff full rounds plus one catchUp
+// period. So they still run in a loop that is always behind.
 func (g *timerGate) open(now time.Duration, full bool, maxPutOff uint32) bool {
 	if now-g.last >= standstill && g.heldUntil == 0 && !g.manual {
 		g.heldUntil = now + catchUp

@@ -18,9 +18,9 @@ const (
 	// MaxSleep is the longest sleep of an idle loop. So the loop's progress counter (see New) advances at least this
 	// often.
 	MaxSleep = 200 * time.Millisecond
-	// batch is the most events, and the most calls requested by Again, that one round handles. The limit makes the
-	// progress counter advance often enough on a busy loop too: a handler may move a megabyte, which takes about half a
-	// millisecond.
+	// batch limits the work of one round: it handles at most this many events, and at most this many calls requested by
+	// Again. Short rounds keep the progress counter advancing on a busy loop, where a single handler may take about
+	// half a millisecond to move a megabyte.
 	batch = 64
 )
 
@@ -79,7 +79,7 @@ func (s *entries) grow() uint32 {
 	return s.n - 1
 }
 
-// Loop is one event loop. The package's rules say which goroutine may call what.
+// Loop is one event loop. The package comment says which goroutine may call which method.
 type Loop struct {
 	Wheel *Wheel
 
@@ -106,7 +106,7 @@ type Loop struct {
 	pollFD   int             // an epoll descriptor that the runtime polls: see park
 	file     *os.File        // wraps pollFD
 	raw      syscall.RawConn // lets park wait until pollFD is readable
-	polled   bool            // the descriptor epoll is registered in pollFD; see setPolled
+	polled   bool            // pollFD is watching Loop.epoll; see setPolled
 	peekFunc func(uintptr) bool
 	found    int           // number of events that peek has found
 	errno    syscall.Errno // the error of the last peek
@@ -227,9 +227,9 @@ func (l *Loop) CloseUnregistered(fd int) {
 	Close(fd)
 }
 
-// Remove is Close for a descriptor that has a duplicate, in this process or another. After a plain Close, the duplicate
-// would keep the socket in epoll. A connection waiting to be accepted would then wake the loop for ever, and the socket
-// could not be registered again under the same descriptor number.
+// Remove is Close for a descriptor that has a duplicate, in this process or another. It removes the descriptor from
+// epoll first, because close(2) does not do so while a duplicate is open. A listener left in epoll would wake the loop
+// for ever once a connection waits, and could not be registered again under the same descriptor number.
 func (l *Loop) Remove(t Token) {
 	if e := l.lookup(t); e != nil {
 		_ = l.control(unix.EPOLL_CTL_DEL, int(e.fd), t, 0)
@@ -299,8 +299,8 @@ func (l *Loop) PostUrgent(f func()) bool {
 // with a manual clock, and must be called from another goroutine than the loop's.
 func (l *Loop) Settle() {
 	idle := make(chan bool)
-	// The first idle round may have begun before the clock moved. The second runs the timers at its end, and the third
-	// shows that they have caused nothing more.
+	// Wait for three idle rounds in a row. The first may have begun before the clock moved. The second runs the timers
+	// at its end, and the third shows that the timers have caused no further work.
 	for inARow := 0; inARow < 3 && l.Post(func() { idle <- l.ready == 1 && len(l.again) == 0 }); {
 		if inARow++; !<-idle {
 			inARow = 0
@@ -395,7 +395,7 @@ func (l *Loop) runPosted() {
 // to run on, since GOMAXPROCS exceeds the number of loops. The garbage collector interrupts the sleep with a signal.
 const shortSleep = 2
 
-// wait returns the number of events. It does not sleep while there is work left.
+// wait waits for events, and returns their number. It only polls if calls requested by Again are pending.
 func (l *Loop) wait() (int, error) {
 	if len(l.again) > 0 {
 		l.leavePoller()
@@ -446,10 +446,12 @@ func (l *Loop) park(ms int) (int, error) {
 	return l.found, failure(l.errno)
 }
 
-// leavePoller takes a loop that has parked out of the runtime's poller, because the loop is busy again. The loop now
-// runs on the thread that was waiting in that poller, and the runtime does not replace the thread as long as it makes
-// only raw system calls. Parked loops and all other goroutines would then miss their events until a timer is due.
-// Gosched wakes another thread, which takes over the polling.
+// leavePoller is called when a loop that has parked is busy again. It takes the loop out of the Go runtime's poller,
+// and calls Gosched to wake another thread, which takes over the polling.
+//
+// That is needed because the loop has resumed on the very thread that was polling. The runtime does not replace a
+// thread that makes only raw system calls, so parked loops and all other goroutines would miss their events until a
+// timer is due.
 func (l *Loop) leavePoller() {
 	if !l.polled {
 		return
@@ -477,7 +479,8 @@ func (l *Loop) setPolled(ajar bool) error {
 	return err
 }
 
-// peek is called by park each time that there may be events.
+// peek polls for events without blocking. While the loop is parked, the Go runtime calls it whenever pollFD may be
+// readable.
 func (l *Loop) peek(uintptr) (done bool) {
 	l.found, l.errno = l.poll(0, unix.RawSyscall6)
 	return l.found > 0 || l.errno != 0
@@ -535,7 +538,8 @@ type ticker struct {
 	events  int // number of events since the last beat, including the ticker's own event
 }
 
-// fewSleeps is the number of short sleeps that cost less than starting and stopping the ticker.
+// fewSleeps is how many short sleeps a busy loop makes before it starts the ticker. Up to this number, sleeping with a
+// timeout costs less than starting and stopping the ticker.
 const fewSleeps = 16
 
 func (p *ticker) register(l *Loop) error {
@@ -544,13 +548,14 @@ func (p *ticker) register(l *Loop) error {
 		return os.NewSyscallError("timerfd_create", err)
 	}
 	p.loop, p.fd = l, fd
-	if p.token, err = l.Register(fd, p, Edge); err != nil { // each beat is a new edge, so fd is never read
+	if p.token, err = l.Register(fd, p, Edge); err != nil { // each expiry raises an event, so fd is never read
 		Close(fd)
 	}
 	return err
 }
 
-// active reports whether the ticker will end a sleep, and starts it when the loop has been busy for some time.
+// active is called before each short sleep, and reports whether the ticker is running and so will end that sleep. It
+// starts the ticker after more than fewSleeps calls.
 func (p *ticker) active() bool {
 	if p.sleeps++; !p.running && p.sleeps > fewSleeps {
 		p.events = 0
@@ -559,7 +564,8 @@ func (p *ticker) active() bool {
 	return p.running
 }
 
-// Ready handles a beat. If there was no other event, the loop is idle.
+// Ready handles an expiry of the timerfd. If that was the only event since the previous expiry, the loop counts as
+// idle.
 func (p *ticker) Ready(Events) {
 	if p.events == 1 {
 		p.loop.busy = false

@@ -55,7 +55,8 @@ type ringSetup struct {
 	resultAt                             struct{ head, tail, mask, _, _, array, _, _, _, _ uint32 }
 }
 
-// What io_uring.h calls IORING_OP_SEND and so on.
+// Constants from io_uring.h. In order, they are IORING_OP_SEND, IORING_OP_RECV, IORING_FEAT_SINGLE_MMAP,
+// IORING_ENTER_GETEVENTS and IORING_OFF_SQES.
 const (
 	ringSend       = 26
 	ringReceive    = 27

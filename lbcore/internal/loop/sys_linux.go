@@ -42,7 +42,8 @@ func Read(fd int, buf []byte) (n int, errno syscall.Errno) {
 // Write sends as much of buf as the socket takes, without SIGPIPE.
 func Write(fd int, buf []byte) (n int, errno syscall.Errno) {
 	// The kernel keeps appending to its last unsent packet, up to 64 KiB, regardless of the limit set by LimitUnsent.
-	// Writes of 4 to 20 KiB are the ones used with a small limit, so they end the packet with MSG_EOR.
+	// MSG_EOR prevents that by ending the packet. It is set only for writes of 4 to 20 KiB, since callers write these
+	// sizes when the limit is small.
 	if pieceSize < len(buf) && len(buf) < 20<<10 {
 		return send(fd, buf, unix.MSG_EOR)
 	}
@@ -108,15 +109,15 @@ func addrPort(sa *unix.RawSockaddrInet6) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// swap turns a port from or to network order.
+// swap converts a port between host and network byte order.
 func swap(port uint16) uint16 {
 	b := (*[2]byte)(unsafe.Pointer(&port))
 	return uint16(b[0])<<8 | uint16(b[1])
 }
 
-// Connect makes a non-blocking TCP socket with TCP_NODELAY and SO_KEEPALIVE, and begins to connect it. errno is 0
-// if it is connected already, and EINPROGRESS if an event will report the result. After any other errno, the
-// socket is closed and fd is -1. Its receive window begins no larger than maxWindow.
+// Connect makes a non-blocking TCP socket with TCP_NODELAY and SO_KEEPALIVE, and begins to connect it. errno is 0 if it
+// is connected already, and EINPROGRESS if an event will report the result. After any other errno, the socket is closed
+// and fd is -1. userTimeoutMs is the socket's TCP_USER_TIMEOUT, and maxWindow bounds its initial receive window.
 func Connect(to netip.AddrPort, userTimeoutMs, maxWindow int) (fd int, errno syscall.Errno) {
 	if fd, errno = Socket(to); errno != 0 {
 		return -1, errno
@@ -166,8 +167,8 @@ func Disconnect(fd int) syscall.Errno {
 	return errno
 }
 
-// ConnectUnix is Connect for the path of a Unix socket. Such a connection is made at once, or not at all. errno is
-// EAGAIN while the listener's backlog is full.
+// ConnectUnix is Connect for the path of a Unix socket. It succeeds or fails immediately, so errno is never
+// EINPROGRESS. errno is EAGAIN while the listener's backlog is full.
 func ConnectUnix(path string) (fd int, errno syscall.Errno) {
 	r, _, e := unix.RawSyscall(unix.SYS_SOCKET, unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if e != 0 {
@@ -235,8 +236,8 @@ func PeerOf(fd int) Peer {
 	}
 	p := Peer{RTT: time.Duration(info.Rtt) * time.Microsecond, Probes: int(info.Probes), Answered: info.Bytes_received > 0}
 	p.SinceData = time.Duration(info.Last_data_recv) * time.Millisecond
-	// If bytes stay unsent although the peer's window has room for them, this host is dropping them, for example in its
-	// firewall.
+	// If bytes stay unsent although the peer's window has room for them, the local host is dropping them, for example
+	// in its firewall.
 	dropped := info.Notsent_bytes > 0 && info.Snd_wnd >= min(info.Notsent_bytes, info.Snd_mss)
 	if info.Unacked > 0 || dropped {
 		p.Unacknowledged = time.Duration(max(info.Last_ack_recv, 1)) * time.Millisecond
@@ -296,7 +297,7 @@ func Backlog(fd int) int {
 	return int(info.Unacked)
 }
 
-// SendQueue is what has become of the bytes that were written to a TCP socket.
+// SendQueue describes how far the bytes that were written to a TCP socket have been delivered.
 type SendQueue struct {
 	Acked int64 // number of bytes that the peer has acknowledged so far
 	// Undelivered is the number of bytes that are not acknowledged yet. It is 0 if they fit in one segment that has
@@ -334,14 +335,14 @@ func LocalAddr(fd int) netip.AddrPort {
 	return addrPort(&sa)
 }
 
-// Reset makes closing fd send a reset, so that the peer knows that something is missing.
+// Reset makes a later close of fd send a TCP reset, so that the peer knows that the stream is incomplete.
 func Reset(fd int) { setLinger(fd, unix.Linger{Onoff: 1}) }
 
 func setLinger(fd int, v unix.Linger) {
 	_, _, _ = unix.RawSyscall6(unix.SYS_SETSOCKOPT, uintptr(fd), unix.SOL_SOCKET, unix.SO_LINGER, uintptr(unsafe.Pointer(&v)), unsafe.Sizeof(v), 0)
 }
 
-// CloseWrite sends the end of the stream and goes on reading.
+// CloseWrite shuts down the sending side of a socket. The socket can still be read.
 func CloseWrite(fd int) {
 	_, _, _ = unix.RawSyscall(unix.SYS_SHUTDOWN, uintptr(fd), unix.SHUT_WR, 0)
 }
@@ -376,8 +377,8 @@ func PeerAddr(fd int) netip.AddrPort {
 // together.
 const PipeSize = 1 << 20
 
-// Pipe moves bytes between sockets without copying them to the program and back. Fill it only while it is
-// empty: a full pipe looks like an empty socket.
+// Pipe moves bytes between sockets with splice(2), without copying them through user space. Call Fill only while the
+// pipe is empty, because splice returns the same EAGAIN for a full pipe as for a socket with nothing to read.
 type Pipe struct {
 	r, w int
 	held int

@@ -42,8 +42,8 @@ func NewWheel(now time.Duration) *Wheel {
 	return w
 }
 
-// Set makes t call owner.Expired at the first Advance to or after at, rounded up
-// to a tick. It replaces an earlier Set.
+// Set schedules t for the time at, rounded up to a tick. The first Advance that reaches this time calls owner.Expired.
+// If t is already set, the new deadline replaces the old one.
 func (w *Wheel) Set(t *Timer, owner Expirer, at time.Duration) {
 	deadline := max(int64((at+tick-1)/tick), w.now+1)
 	if t.next != nil {

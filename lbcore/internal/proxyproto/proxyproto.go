@@ -57,7 +57,7 @@ func Parse(b []byte) (h Header, n int, err error) {
 	return h, 0, ErrNone
 }
 
-// begins reports whether b begins with s, as far as b goes.
+// begins reports whether b begins with s, or is itself a prefix of s.
 func begins(b, s []byte) bool {
 	n := min(len(b), len(s))
 	return bytes.Equal(b[:n], s[:n])
@@ -117,7 +117,7 @@ func address1(family, addr, port []byte) (netip.AddrPort, bool) {
 
 // Fields of version 2.
 const (
-	fixed2     = 16 // signature, command, family, length
+	fixed2     = 16 // bytes in the fixed part of a header: signature, command, family and length
 	commandMin = 0x20
 	tcp4, tcp6 = 0x11, 0x21
 	tlvSSL     = 0x20
@@ -137,7 +137,7 @@ func parse2(b []byte) (h Header, n int, err error) {
 		return h, 0, ErrLong
 	case len(b) < n:
 		return h, 0, nil
-	case command == commandMin || family == 0: // LOCAL, or UNSPEC: what follows is skipped
+	case command == commandMin || family == 0: // command LOCAL or family UNSPEC: the rest is ignored
 		return Header{Local: true}, n, nil
 	}
 	body := b[fixed2:n]
