@@ -10,7 +10,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/cursor"
 )
 
-// MaxLen bounds the bytes of a ClientHello with its record headers. Browsers send less than 2 KB, even with
+// MaxLen bounds the bytes of a ClientHello, not counting record headers. Browsers send less than 2 KB, even with
 // post-quantum keys; crypto/tls accepts 64 KiB.
 const MaxLen = 16 << 10
 
