@@ -36,7 +36,8 @@ type AccessLog struct {
 // MaxSample bounds AccessLog.Sample.
 const MaxSample = 1_000_000
 
-// Memory of the access log: for each loop, at most logBuffers buffers of logBuffer bytes wait for the writer.
+// Sizes and times of the access log. Each loop allocates at most logBuffers buffers, of logBuffer bytes each, in which
+// lines wait for the writer.
 const (
 	logBuffer     = 64 << 10
 	logBuffers    = 8
@@ -56,7 +57,7 @@ const (
 	inRequest, inQueue, inConnect, inHeaders, inData = 'R', 'Q', 'C', 'H', 'D'
 )
 
-// AccessLogCounters count lines since the proxy's start.
+// AccessLogCounters count the lines of the access log since the proxy's start.
 type AccessLogCounters struct {
 	Lines uint64 // written
 	Lost  uint64 // lost because the log is too slow, or cannot be written
@@ -75,7 +76,7 @@ type logSink struct {
 	copyTo      atomic.Pointer[func([]byte)] // see Proxy.CopyAccessLog
 
 	mu      sync.Mutex // protects the fields below
-	next    *os.File   // the file to switch to; nil: none
+	next    *os.File   // the file that the writer is to switch to; nil: no file
 	swap    bool       // the writer must switch to next, even if next is nil
 	hasFile bool
 }
@@ -94,12 +95,13 @@ func newLogSink(loops int, onError func(error)) *logSink {
 	}
 }
 
-// SetAccessLog writes the access log to f from now on, and closes the previous file. nil ends the log. f may
-// block: lines for which there is no room meanwhile are lost and counted.
+// SetAccessLog writes the access log to f from now on, and closes the previous file. A nil f ends the logging to a
+// file. Writes to f may block. If the buffers fill up meanwhile, further lines are lost and counted.
 func (p *Proxy) SetAccessLog(f *os.File) {
 	s := p.sink
 	s.mu.Lock()
-	if s.swap && s.next != nil { // the writer has not switched to the previous file yet, so it would not close it
+	// The writer never took the file of the previous call, so it will not close that file.
+	if s.swap && s.next != nil {
 		s.next.Close()
 	}
 	s.next, s.swap, s.hasFile = f, true, f != nil

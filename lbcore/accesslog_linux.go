@@ -8,9 +8,9 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
-// logRecord collects what the access log needs to know about an exchange. The zero value knows nothing yet.
+// logRecord collects what the access log needs to know about an exchange. The zero value is an empty record.
 type logRecord struct {
-	captured       bool          // the request has been copied into the field text
+	captured       bool          // there is a request to log or trace; for HTTP, text holds its parts
 	counted        bool          // countOutcome has been called
 	eventStream    bool          // the response is an event stream, so it may be silent for any time
 	startAt        time.Duration // when the request's first byte came
@@ -79,7 +79,8 @@ func (x *exchange) captureRequest() {
 	r.text = append(r.text, headers...)
 }
 
-// recaptureRequest brings the headers for the log up to date, after a sign-in service has answered.
+// recaptureRequest copies the headers for a custom log line again, since a sign-in service has just answered and may
+// have changed them.
 func (x *exchange) recaptureRequest() {
 	if f, r := x.view.logLine, &x.rec; r.captured && f != nil && len(f.headers) > 0 {
 		x.w.access.scratch = x.appendHeaders(x.w.access.scratch[:0], f, accesslog.MaxField)
@@ -89,7 +90,7 @@ func (x *exchange) recaptureRequest() {
 	}
 }
 
-// field returns the i-th part of the text.
+// field returns part i of r.text: 0 is the method, then come the host, target, user agent and referer.
 func (r *logRecord) field(i int) []byte {
 	from := uint32(0)
 	if i > 0 {
@@ -188,7 +189,7 @@ type logState struct {
 	scratch   []byte // reused for the values that a custom log line or a formatted header needs
 }
 
-// skip reports whether to leave a line out of the sample.
+// skip reports whether sampling omits the current line. One line in every sample lines is kept.
 func (w *worker) skip(sample int) bool {
 	l := &w.access
 	l.sampled++
@@ -199,7 +200,7 @@ func (w *worker) skip(sample int) bool {
 	return true
 }
 
-// writeLog adds a line, or counts it as lost.
+// writeLog appends a line for e to the loop's log buffer. If there is no room, the line is counted as lost.
 func (w *worker) writeLog(e *accesslog.Entry, format LogFormat, now time.Time) {
 	l := &w.access
 	if !w.hasLogRoom() {
@@ -215,7 +216,8 @@ func (w *worker) writeLog(e *accesslog.Entry, format LogFormat, now time.Time) {
 	}
 }
 
-// hasLogRoom makes room for a line, or counts the line as lost.
+// hasLogRoom reports whether the loop's log buffer can take another line, flushing or replacing the buffer if
+// necessary. If it cannot, the line is counted as lost.
 func (w *worker) hasLogRoom() bool {
 	l := &w.access
 	full := len(l.buf) >= logFull && !w.flushLog()

@@ -17,8 +17,9 @@ import (
 	"time"
 )
 
-// A Proof shows a certificate authority that we control a name. Over HTTP it is Text at
-// /.well-known/acme-challenge/Token (RFC 8555, 8.3). Over TLS it is a certificate made from Text (RFC 8737).
+// A Proof is the response to an ACME challenge: it shows a certificate authority that we control the domain Name. An
+// HTTP challenge gets Text at the path /.well-known/acme-challenge/Token (RFC 8555, 8.3). A TLS challenge gets a
+// certificate that is made from Text (RFC 8737).
 type Proof struct {
 	Name, Token, Text string
 }

@@ -15,7 +15,7 @@ type attempt struct {
 	pool                *poolView
 	up                  *upstream // nil before the first attempt and after the last
 	since               time.Duration
-	requestSent         bool          // a byte of the request was given to the kernel
+	requestSent         bool          // at least one byte of the request was written to the backend's socket
 	upstreamWriteClosed bool          // the backend accepts no more bytes of the request
 	silenceCheckAt      time.Duration // when to call checkSilence; 0: no call is due
 	probing             bool          // the kernel sends keep-alive probes: see awaitLostBackend
@@ -58,8 +58,8 @@ func (x *exchange) waitedForRestart() bool {
 	return x.pausedFor > 0 || x.pause != nil || x.signInPaused
 }
 
-// outlivesClient reports whether the request must reach a backend even if its client leaves, as a webhook must. An
-// idempotent request without a body need not, since its client can safely send it again.
+// outlivesClient reports whether the request must reach a backend even if its client leaves, as a webhook must. That is
+// true of an HTTP request that has a body or is not idempotent, unless it has waited for a restart.
 func (x *exchange) outlivesClient() bool {
 	return !x.raw && (x.effect == anyEffect || x.hasBody) && !x.waitedForRestart()
 }
@@ -74,8 +74,8 @@ func (x *exchange) abandoned() bool {
 // closedAfter returns the time between the request and the moment when the client closed its sending side.
 func (x *exchange) closedAfter() time.Duration {
 	closedAfter := x.waited()
-	// If the body has not been read yet, only the kernel knows when its last byte arrived. With TLS even the kernel
-	// cannot tell, since closing sends data too (close_notify).
+	// If the proxy has not read the whole body yet, measure from the arrival of its last byte, which only the kernel
+	// knows. This does not work with TLS, where closing sends data too (close_notify).
 	if !x.toBackend.done && !x.c.overTLS() {
 		sinceClose := x.w.Now() - x.headDoneAt - closedAfter
 		closedAfter = min(closedAfter, loop.PeerOf(int(x.c.fd)).SinceData-sinceClose)
@@ -123,7 +123,7 @@ func (x *exchange) countRetry() {
 	x.pool.slots[x.w.slot].retries.Add(1)
 }
 
-// startAttempt sends the request to a backend. Only a first attempt may use a kept connection.
+// startAttempt sends the request to the chosen backend. Only a first attempt may reuse an idle connection.
 func (x *exchange) startAttempt(on pickResult) {
 	b := on.b
 	x.attempt = attempt{pool: x.pool, since: x.w.Now()}
@@ -172,9 +172,9 @@ func (x *exchange) attach(u *upstream) {
 // repeatable reports whether the request may be sent again although a backend may have received it.
 func (x *exchange) repeatable() bool { return x.effect == onlyReads && !x.hasBody }
 
-// closedBeforeRequest is called when a backend has closed a kept connection with a FIN. It reports whether the backend
-// did so before the request arrived. The FIN acknowledges all bytes that the backend had received, so the request came
-// too late if all of it is unacknowledged. A reset would prove nothing of the kind.
+// closedBeforeRequest reports whether the backend closed a reused connection before the request arrived. It is called
+// after the backend's FIN, which acknowledges every byte that the backend had received. So if the whole request is
+// still unacknowledged, the backend never saw it. A reset carries no such proof.
 func (x *exchange) closedBeforeRequest() bool {
 	u := x.up
 	if !u.reused || u.stream != nil || u.b.socket != "" || !x.replayable {
@@ -184,7 +184,8 @@ func (x *exchange) closedBeforeRequest() bool {
 }
 
 // userTimeout returns how long sent bytes may stay unacknowledged (TCP_USER_TIMEOUT). It is longer than the pool's
-// timeouts so that those expire first: the kernel would drop the connection without telling the backend.
+// timeouts, so that those expire first. When TCP_USER_TIMEOUT expires, the kernel drops the connection without telling
+// the backend.
 func (x *exchange) userTimeout() time.Duration {
 	t := &x.pool.cfg.Timeouts
 	return max(t.Connect, t.Server) + time.Second
@@ -213,7 +214,7 @@ func (x *exchange) idleConn(b *Backend) *upstream {
 			continue
 		}
 		if u != nil && !x.repeatable() && u.mayCloseSoon() {
-			return nil // the other idle connections have been idle for even longer
+			return nil // do not try the other idle connections: they have been idle even longer
 		}
 		if u == nil || x.repeatable() || u.quiet() {
 			return u
@@ -222,7 +223,7 @@ func (x *exchange) idleConn(b *Backend) *upstream {
 	}
 }
 
-// failed handles a failed attempt, as decideRetry says.
+// failed handles a failed attempt. Depending on decideRetry, the request is retried, waits, or ends with an error.
 func (x *exchange) failed(kind failureKind, err error) {
 	u := x.up
 	b := u.b

@@ -14,7 +14,7 @@ import (
 // of its users (RFC 7617). Others are answered with 401.
 type Auth struct {
 	Name  string
-	Realm string            // the name that clients see; "" is Name
+	Realm string            // the realm that clients see; if empty, Name is used
 	Users map[string]string // password hashes by user name, in a format that package password knows
 }
 
@@ -24,7 +24,7 @@ const maxUsers = 10_000
 // userList is an Auth in the form that requests need. It is immutable.
 type userList struct {
 	users *password.Users
-	// names maps each user name to a form that is safe in a header. A request keeps that string, so it need not
+	// names maps each user name to a form that is safe in a header. Requests refer to these strings, and so need not
 	// allocate a copy of the name.
 	names     map[string]string
 	challenge string // the value of WWW-Authenticate in a 401 response

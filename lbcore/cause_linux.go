@@ -8,7 +8,7 @@ import (
 // This file tells the operator why the proxy has failed or refused a request. No message contains the value of a header
 // or the request target, since these may be secret.
 
-// explain adds what the exchange knows to the error of its attempt.
+// explain returns err, the error of a failed attempt, with a message that names the likely cause if one is known.
 func (x *exchange) explain(kind failureKind, err error) error {
 	if text := x.causeOf(kind, err); text != "" {
 		return explained{err, text}
@@ -51,7 +51,8 @@ func (b *Backend) hasResponded() bool {
 	return false
 }
 
-// logFailure logs why a client gets no whole response from b. status is 0 if the response has begun.
+// logFailure logs why the client does not get a complete response from b. status is that of the error page that the
+// client gets instead, or 0 if the response had already begun.
 func (x *exchange) logFailure(b *Backend, kind failureKind, err error, status int) {
 	cause := clipForLog(kind.describe(err))
 	unlogged, ok := b.pool.failureLog.admit(b.id+" "+cause, x.w.Now())

@@ -15,7 +15,7 @@ import (
 
 // CheckConfig is the active check of a pool. The zero value only opens a TCP connection, with the defaults.
 type CheckConfig struct {
-	// Question says what a backend is asked, and which response is good.
+	// Question says what the check sends to a backend, and which response passes.
 	check.Question
 	// TLS configures TLS for the check; nil means that the check uses the pool's setting. Plain turns TLS off for the
 	// check, even if the pool uses TLS.
@@ -24,20 +24,23 @@ type CheckConfig struct {
 	// Interval from the start of one check to the start of the next (default 1 s,
 	// 10 ms to 1 h).
 	Interval time.Duration
-	// FastInterval replaces Interval while a backend is on its way up or down, and DownInterval replaces it while the
-	// backend is down. 0 means that Interval applies.
+	// FastInterval replaces Interval while results are being counted towards Rise or Fall. Otherwise DownInterval
+	// replaces it while the backend is down. For both, 0 means that Interval applies.
 	FastInterval, DownInterval time.Duration
-	// Jitter is the percentage of Interval by which each pause is longer or shorter at random, 0 to 100. Unless
-	// it is 0, the second check comes at any time within Interval.
+	// Jitter lengthens or shortens each pause at random, by up to this percentage of Interval (0 to 100). With jitter,
+	// a backend's second check comes at a random time within Interval.
 	Jitter int
 	// Timeout of one check (default 3.5 s, at most 1 min).
 	Timeout time.Duration
-	// Rise is how many good checks in a row bring a backend up again that was down (default 2). A new backend
-	// needs one.
+	// Rise is how many checks in a row a backend that is down must pass to be up again (default 2). A new backend needs
+	// to pass only one.
 	Rise int
-	// Fall is how many bad checks in a row take a backend down (default 3). A backend that has refused a request's
-	// connection may be restarting, so it is checked more often. It goes down if it passes no check for Fall intervals,
-	// or for 10 s if that is shorter. For the last working backend of a pool that time is doubled, but not beyond 6 s.
+	// Fall is how many failed checks in a row take a backend down (default 3).
+	//
+	// A backend that has refused a request's connection may be restarting. It is then checked more often, and gets a
+	// time to restart instead: it goes down if it passes no check in that time. The time is Fall intervals, but at most
+	// 10 s. If it is below 6 s, the last working backend of a pool gets twice the time, up to 6 s in total.
+	//
 	// With CloseOnDown, or if a backup would take over TCP sessions, the backend goes down no sooner than regular
 	// checks would take it down.
 	Fall int
@@ -97,8 +100,8 @@ type Checker interface {
 // The error counts as a failure only if the backend has no result yet.
 var ErrNotChecked = errors.New("not checked")
 
-// defaultCheckTimeout outlasts two lost SYNs, which TCP sends again after 1 s and 3 s at the latest. Three checks that
-// time out take as long as HAProxy needs to mark a silent server down.
+// defaultCheckTimeout lets a check survive two lost SYNs, since TCP has resent the SYN twice after at most 3 s. Also,
+// three such timeouts take as long as HAProxy needs to mark a silent server down.
 const defaultCheckTimeout = 3500 * time.Millisecond
 
 // recheckGap is the shortest pause between checks, so that many failed connections do not cause a storm of them.
@@ -106,7 +109,7 @@ const recheckGap = 10 * time.Millisecond
 
 // Recheck aborts the checks that are under way, forgets the counted failures, and checks all backends now. Call it
 // after this host was cut off from the network, since failures from that time say nothing about the backends. A backend
-// that had gone down is up after one good check.
+// that had gone down is up again as soon as it passes one check.
 func (p *Proxy) Recheck() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -149,7 +152,7 @@ func (b *Backend) recheck() {
 	}
 }
 
-// checkKind returns PoolSnapshot.Check.
+// checkKind returns the name of the pool's kind of check, as PoolSnapshot.Check shows it.
 func (v *poolView) checkKind() string {
 	switch c := &v.cfg.Check; {
 	case c.Checker != nil:
@@ -190,9 +193,9 @@ func (v *poolView) checkOnce(ctx context.Context, b *Backend) error {
 
 // recordResult handles the result of a check, or of a request's connection attempt. For the latter, took is 0.
 func (b *Backend) recordResult(h *health, err error, took time.Duration) {
-	// With CloseOnDown, a server that has too many connections passes the check, so that it keeps its connections and
-	// its role, such as a database's leader. The exception is a server that is down because of a bad answer: being full
-	// must not bring it back up.
+	// A server may refuse the check because it has too many connections. With CloseOnDown that counts as a pass, since
+	// marking the server down would close its connections and take away its role, such as a database's leader. But such
+	// a refusal must not bring back a server that is down because of a bad answer.
 	full := errors.Is(err, check.ErrFull)
 	if full && b.pool.view.Load().cfg.CloseOnDown && (h.up || !b.status.Load().refused) {
 		err = nil
@@ -256,10 +259,11 @@ func (b *Backend) recordSuspicion(h *health) {
 	}
 }
 
-// learnDistance estimates the backend's hedge delay from a passed check, before that check is recorded. Requests alone
-// could not learn the delay of a distant backend: the hedged connection to another backend would always win, so no
-// handshake would complete. The check includes a handshake, so its duration serves as an upper bound until a request
-// connects.
+// learnDistance sets the backend's hedge delay from the duration of a passed check. Call it before recording the check.
+// The hedge delay is how long a connection attempt may take before a second one, to another backend, races it.
+//
+// Requests alone cannot measure a distant backend: the second attempt would always win, so no handshake with this
+// backend would complete. A check includes a handshake, so its duration is an upper bound until a request connects.
 func (b *Backend) learnDistance(h *health, took time.Duration) {
 	h.passTook = took
 	switch {
@@ -275,10 +279,9 @@ func isDialError(err error) bool {
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-// checkSchedule says how long to wait until the next check of one backend. It is pure, except for the random numbers
-// that it is given. Backends that were added together should not always be checked together, and two balancers should
-// not check them at the same moment. So with jitter, or if there are many backends, the second check comes at a random
-// time within the interval. With jitter, each later pause varies too.
+// checkSchedule computes the pauses between the checks of one backend. It spreads the checks, so that backends that
+// were added together, or two balancers, do not stay in step. With jitter or with many backends, the second check comes
+// at a random time within the interval. With jitter, each later pause varies too.
 type checkSchedule struct{ started bool }
 
 // next returns the pause before the next check. took is the duration of the check that has just ended.
@@ -294,7 +297,7 @@ func (p *checkSchedule) next(random *rand.Rand, interval time.Duration, jitter i
 	return max(pause-took, recheckGap)
 }
 
-// errRequestFailed marks a request's refused connection.
+// errRequestFailed wraps the error if a backend has refused the connection of a request, rather than that of a check.
 var errRequestFailed = errors.New("a request's connection failed")
 
 // checkTimeout is the error of a check that has timed out. Its value is the timeout.

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// maxNewChecks bounds the checks under way that are younger than slowCheck. Checks that run in goroutines compete
-	// with the loops for Go's processors: without this bound, with 5,000 checks a second, a request took 0.7 s. Even if
-	// no backend answers, the bound allows 720 checks a second.
+	// maxNewChecks bounds the number of running checks that are younger than slowCheck. Checks that run in goroutines
+	// compete with the loops for Go's processors: without a bound, 5,000 checks a second make a request take 0.7 s.
+	// Even if no backend answers, the bound still allows 720 checks a second.
 	maxNewChecks = 36
 	// slowCheck is the age at which a check is probably waiting for its backend, and not for a processor. The check
 	// goes on, but no longer counts towards maxNewChecks.
@@ -34,14 +34,14 @@ type checker struct {
 	ctx   context.Context // is cancelled when Proxy.Run ends
 	end   func()
 	group sync.WaitGroup
-	wake  chan struct{} // there is something in posted
+	wake  chan struct{} // wakes the checker's goroutine to run the functions in posted
 
 	mu     sync.Mutex // guards posted; no other lock may be taken while it is held
 	posted []func()
 
 	// Only the checker's goroutine uses the fields below.
 	origin   time.Time     // the zero point of checker.now
-	sockets  *checkSockets // nil: there are no direct checks
+	sockets  *checkSockets // nil if direct checks are unavailable; all checks then run in goroutines
 	backends int
 	timers   checkTimers
 	waiting  []*Backend // backends whose check is due, in order; entries no longer in checkWaiting are skipped
@@ -57,9 +57,9 @@ type checkPhase uint8
 const (
 	checkIdle      checkPhase = iota // between checks, until the timer expires; a backend without checks may have no timer
 	checkWaiting                     // the check is due, and waits in checker.waiting
-	checkYoung                       // the check is under way and counts towards maxNewChecks; the timer leads to checkSlow
-	checkSlow                        // the check is still under way, but no longer counts; the timer leads to checkLate
-	checkLate                        // the check is overdue and the backend suspect; the timer times out a direct check
+	checkYoung                       // running, and counted towards maxNewChecks; becomes checkSlow at the timer
+	checkSlow                        // running, but not counted towards maxNewChecks; becomes checkLate at the timer
+	checkLate                        // overdue, so the backend is suspect; a direct check times out at the timer
 	checkFollowing                   // the backend waits for the result of another backend's check
 	checkRetired
 )
@@ -73,7 +73,7 @@ type checkState struct {
 	health    health
 	schedule  checkSchedule
 	ejections ejectionHistory
-	countAt   time.Duration // while the backend restarts: when the next failed check is counted; see checker.count
+	countAt   time.Duration // during a restart, the time from which checker.count counts a failed check again
 
 	cfg          *CheckConfig // the configuration of the check under way
 	dueAt, began time.Duration
@@ -133,7 +133,7 @@ func (c *checker) run() {
 			f()
 		}
 		now := c.now()
-		c.sockets.poll() // before the timers, so that an answer that came in time is not late
+		c.sockets.poll() // poll before the timers fire, or a timely answer could count as late
 		for len(c.timers) > 0 && c.timers[0].at <= now {
 			t := c.timers[0]
 			c.timers.stop(t.b)
@@ -154,10 +154,11 @@ func (c *checker) run() {
 	}
 }
 
-// many reports whether there are so many backends that their checks are spread, batched, and kept cheap for the kernel.
+// many reports whether there are more than manyBackends backends. If so, checks are spread over the interval, run in
+// batches, and reuse their sockets.
 func (c *checker) many() bool { return c.backends > manyBackends }
 
-// add begins to check backends, at once.
+// add starts checking the backends. Their first checks are due immediately.
 func (c *checker) add(backends []*Backend) {
 	c.backends += len(backends)
 	for _, b := range backends {
@@ -226,8 +227,8 @@ func (c *checker) plan(b *Backend, cfg *CheckConfig, interval, took time.Duratio
 	c.timers.set(b, at)
 }
 
-// due queues b for a check. If b's configuration fixes the result, due records that result at once instead. No check of
-// b may be under way.
+// due queues b for a check. If b is configured as down or as unchecked, no check is needed, and due records a failure
+// or a pass immediately. The caller must make sure that no check of b is under way.
 func (c *checker) due(b *Backend) {
 	c.timers.stop(b)
 	switch s, because := &b.checking, b.downBecause.Load(); {
@@ -248,7 +249,7 @@ func (c *checker) due(b *Backend) {
 	b.checking.dueAt = c.now()
 }
 
-// startWaiting starts a batch of checks, and reports whether there was one.
+// startWaiting starts the waiting checks that maxNewChecks allows. It reports whether it took any from c.waiting.
 func (c *checker) startWaiting() bool {
 	n := 0
 	for ; n < maxNewChecks && len(c.waiting) > 0 && c.young < maxNewChecks; n++ {
@@ -377,7 +378,7 @@ func (c *checker) record(b *Backend, err error, took time.Duration) {
 	}
 }
 
-// rampUp takes the steps of a slow start.
+// rampUp updates the weight of b during its slow start, and schedules the next update until the slow start is over.
 func (c *checker) rampUp(b *Backend) {
 	again := b.rampUp(time.Now())
 	if b.checking.ramping = again > 0 && b.checking.phase != checkRetired; b.checking.ramping {

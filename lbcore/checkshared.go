@@ -7,10 +7,12 @@ import (
 	"unique"
 )
 
-// Backends in several pools that have the same address and the same check share that check, so the app is asked only
-// once. They are scheduled for the same time, and each takes the result of a check that began after it became due. Each
-// backend still has its own health state. Two checks are the same if they send and expect the same data, with the same
-// interval, jitter and timeout. Checks that use TLS, a Unix socket or a Checker are never shared.
+// Backends in different pools share a check if they have the same address and the same check settings, so the app is
+// asked only once. Each backend still has its own health state. The backends are scheduled for the same time, and a
+// backend accepts a shared result only if that check began after its own became due.
+//
+// Settings are the same if they send and expect the same data, with the same interval, jitter and timeout. Checks that
+// use TLS, a Unix socket or a Checker are never shared.
 
 // checkKey is equal for backends that can share their checks.
 type checkKey struct {

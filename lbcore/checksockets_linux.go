@@ -30,8 +30,8 @@ type directCheck struct {
 	port     uint16        // the check port with which question was built
 
 	sent bool // the request of the current check has been sent
-	// brief is true if the connection is to end with a reset, which follows a complete response or replaces the last
-	// packet of the handshake.
+	// brief is true if the connection is to end with a reset instead of an orderly close. An HTTP check sends the reset
+	// after a complete response. A check that only connects sends it in place of the handshake's final ACK.
 	brief  bool
 	socket checkSocket
 }
@@ -41,20 +41,19 @@ type directCheck struct {
 // reused.
 type checkSocket struct{ fd, id int32 }
 
-// checkSockets makes the direct checks, which need no goroutine: those that only connect, and most plain HTTP checks.
-// Only the checker's goroutine uses it. The methods that the checker calls without a check under way allow a nil
-// receiver.
+// checkSockets runs the direct checks, which need no goroutine: those that only connect, and most plain HTTP checks.
+// Only the checker's goroutine uses it. start, poll, watch and close may be called on a nil receiver.
 type checkSockets struct {
 	checker *checker
 	epoll   int
 	lastID  int32
 	pending map[int32]*Backend // by the id of the socket
-	spare   [2][]checkSocket   // reset sockets for reuse, for IPv4 and IPv6; at most maxNewChecks of each
+	spare   [2][]checkSocket   // disconnected sockets for reuse, IPv4 and IPv6; at most maxNewChecks of each
 	events  [64]unix.EpollEvent
 
-	// bell is a second epoll descriptor, which the Go runtime polls in order to wake the checker. It watches only the
-	// descriptor in the field epoll, and is armed only when the checker goes to sleep. Otherwise each socket event
-	// would wake another thread.
+	// bell is a second epoll instance, which watches only the first one (the field epoll). The Go runtime polls bell in
+	// order to wake the checker. bell is armed only when the checker goes to sleep; if it were always armed, each
+	// socket event would wake another thread.
 	bell     *os.File
 	bellFD   int
 	watching bool
@@ -64,7 +63,8 @@ type checkSockets struct {
 	response availableBytes
 }
 
-// openCheckSockets returns nil if the process has no descriptors left. All checks run in goroutines then.
+// openCheckSockets sets up direct checks. It returns nil if that fails, as when the process has no descriptors left.
+// All checks then run in goroutines.
 func openCheckSockets(c *checker) *checkSockets {
 	s := &checkSockets{checker: c, pending: map[int32]*Backend{}}
 	var err error
@@ -109,8 +109,8 @@ func (s *checkSockets) start(b *Backend, v *poolView) (direct bool) {
 	if d.update(b, v); d.question == nil {
 		return false
 	}
-	// A check that only connects does not complete the handshake. That would wake the app, which may log the empty
-	// connection, or count it as an error of this host.
+	// A check that only connects leaves the handshake incomplete. A complete handshake would wake the app, which may
+	// log the empty connection, or count it as an error of this host.
 	d.sent, d.brief = false, d.question.Request == nil
 	if errno := s.open(d); errno != 0 {
 		s.checker.finish(b, d.question.NoConnection(errno), s.checker.now()-b.checking.began)
@@ -133,7 +133,8 @@ func (s *checkSockets) open(d *directCheck) syscall.Errno {
 	if errno != 0 {
 		return errno
 	}
-	loop.SetInt(fd, unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, 1) // in a client, this holds back the last packet of the handshake
+	// On a connecting socket, TCP_DEFER_ACCEPT holds back the final ACK of the handshake.
+	loop.SetInt(fd, unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, 1)
 	s.lastID++
 	d.socket = checkSocket{int32(fd), s.lastID}
 	if errno = epollControl(s.epoll, unix.EPOLL_CTL_ADD, fd, s.lastID, uint32(loop.Edge)); errno != 0 {
@@ -245,8 +246,9 @@ func (s *checkSockets) read(b *Backend) {
 	}
 }
 
-// passes recognises the usual good response without allocating. The response must be complete, since a server that is
-// still writing would log the end of the connection as an error.
+// passes reports whether response is a complete HTTP response with a status that passes the check. It is a fast path
+// that does not allocate. The response must be complete because the connection is closed next, which a server that is
+// still writing would log as an error.
 func (s *checkSockets) passes(q *check.Direct, response []byte) bool {
 	defer s.head.Reset()
 	n, err := s.head.Parse(response, &http1.Limits{}, http1.RequestInfo{})
@@ -254,7 +256,7 @@ func (s *checkSockets) passes(q *check.Direct, response []byte) bool {
 	return hasFinalHead && q.Passes(s.head.Status) && s.head.ContentLength == int64(len(response)-n)
 }
 
-// availableBytes reads what a socket has now, and keeps a copy.
+// availableBytes is a reader that returns the bytes that a socket has now, without waiting. It keeps a copy in got.
 type availableBytes struct {
 	fd  int
 	got []byte
@@ -316,7 +318,7 @@ func (s *checkSockets) watch() {
 	}
 	raw, err := s.bell.SyscallConn()
 	if err != nil || epollControl(s.bellFD, unix.EPOLL_CTL_MOD, s.epoll, 0, unix.EPOLLIN|unix.EPOLLONESHOT) != 0 {
-		return // each check has a timer, which wakes the checker too
+		return // harmless, since the timer of each check also wakes the checker
 	}
 	s.watching = true
 	s.checker.group.Go(func() {

@@ -13,19 +13,20 @@ import (
 )
 
 const (
-	// maxSteps bounds how much one connection may do before the others get their turn.
+	// maxSteps is how many steps client.run takes for one connection before the other connections get their turn.
 	maxSteps = 16
-	// lingerTime and lingerKiB bound how long, and how much, a connection is read after its last response. If it
-	// was closed with bytes unread, the kernel would send a reset. That may destroy the response before the
-	// client has read it (RFC 9112, 9.6).
+	// After its last response, a connection is read for up to lingerTime, or until lingerKiB have come. Closing it with
+	// unread bytes would make the kernel send a reset, which may destroy the response before the client has read it
+	// (RFC 9112, 9.6).
 	lingerTime = 5 * time.Second
 	lingerKiB  = 16 << 10
 	// uploadTime replaces lingerTime and lingerKiB for a client that got its response while it was still sending the
 	// body of its request. Many clients look at the response only when they have sent everything.
 	uploadTime = 30 * time.Second
-	// refusedTime is lingerTime for a connection that was refused.
+	// refusedTime replaces lingerTime for a connection that was refused because of its source address.
 	refusedTime = time.Second
-	// registerAfter is how long a request may take before its connection is registered with epoll.
+	// registerAfter is how long a connection may stay out of epoll while it waits for the backend: see
+	// mayStayUnregistered.
 	registerAfter = 50 * time.Millisecond
 )
 
@@ -44,7 +45,7 @@ type phase uint8
 const (
 	phaseHead        phase = iota // idle (no exchange), or receiving a head
 	phaseProxyHeader              // a PROXY header must come first
-	phaseServerName               // a TLS ClientHello must come first, to route by its name
+	phaseServerName               // waiting for the TLS ClientHello, whose server name chooses the pool
 	phaseHandshake                // the TLS handshake is under way
 	phaseBusy                     // an exchange is under way
 	phaseTunnel                   // the backend has switched protocols
@@ -73,10 +74,12 @@ type client struct {
 	broken             bool   // the connection is gone
 	served             bool   // a request was answered, and the connection kept
 	port               uint16 // the client's port
-	drained            uint16 // KiB read by discard, each read rounded up
+	drained            uint16 // the KiB that client.discard has dropped; each read is rounded up to whole KiB
 
-	refused     refusal // why its first request will be refused, or notRefused
-	countedBits uint8   // the prefix length with which it counts towards SourceLimits.MaxConn; 0: not counted
+	refused refusal // why its first request will be refused, or notRefused
+	// countedBits is the prefix length of the network under which the connection counts towards SourceLimits.MaxConn.
+	// It is 0 if the connection is not counted.
+	countedBits uint8
 }
 
 func (w *worker) newClient(l *listener, fd int, peer netip.AddrPort) {
@@ -144,7 +147,7 @@ func (c *client) Ready(ev loop.Events) {
 	c.run()
 }
 
-// run does everything that is possible now without waiting.
+// run advances the connection as far as it can without blocking, by at most maxSteps steps, and then sets its timers.
 func (c *client) run() {
 	more := !c.broken
 	for n := 0; more && n < maxSteps; n++ {
@@ -207,15 +210,15 @@ func (c *client) run() {
 	}
 }
 
-// mayStayUnregistered reports whether the connection may stay out of epoll, because its only request has been read and it waits
-// for the backend alone. For connections with a single request, this saves the registration, and events that
-// would tell nothing new. registerAfter bounds how long the client's abort can go unnoticed.
+// mayStayUnregistered reports whether the connection may stay out of epoll for now. It may if its only request has been
+// read completely, and it is just waiting for the backend. That saves a system call and useless events. The connection
+// is registered after registerAfter at the latest, so that a client's abort is still noticed.
 func (c *client) mayStayUnregistered() bool {
 	return c.phase == phaseBusy && c.x.up != nil && c.x.toBackend.done && !c.x.wantsKeepAlive && !c.x.clientPending()
 }
 
-// register registers the connection with epoll, which reports at once what has come since the last read. It returns
-// whether the connection is still alive.
+// register adds the connection to epoll, which then also reports any bytes that arrived since the last read. If that
+// fails, register aborts the connection and returns false.
 func (c *client) register() bool {
 	var err error
 	if c.token, err = c.w.Register(int(c.fd), c, loop.Edge); err != nil {
@@ -256,7 +259,8 @@ func (c *client) readRequest() bool {
 	return c.parse(x.in)
 }
 
-// endHead closes a connection that ended before or in a head.
+// endHead handles a read that returned no bytes of a request head. It closes the connection if the client has closed
+// its side, or the connection is broken.
 func (c *client) endHead() bool {
 	if c.eof || c.broken {
 		c.close()
@@ -316,8 +320,8 @@ func (c *client) next() {
 	c.w.Wheel.Set(&c.timer, c, c.w.Now()+wait)
 }
 
-// finish ends the connection after its last response. It closes at once if everything that the client sent was read.
-// Otherwise it reads and discards input for a while, in the phase wait: phaseLinger or phaseUpload.
+// finish ends the connection after its last response. If the client may have sent bytes that are still unread, finish
+// first reads and discards them for a while. The parameter wait is the phase for that: phaseLinger or phaseUpload.
 func (c *client) finish(unread bool, wait phase) {
 	if c.x != nil {
 		c.w.freeExchange(c.x)
@@ -348,7 +352,7 @@ func (c *client) linger(as phase) {
 // drain reads and drops what a client sends after its last response.
 func (c *client) drain() bool {
 	if c.tlsPending() && c.writable && c.flushTLS() {
-		c.closeWrite() // the socket had no room for the end of the stream
+		c.closeWrite() // finish closing our side, which had to wait for the pending TLS bytes
 	}
 	if !c.readable {
 		return false
@@ -369,9 +373,9 @@ func (c *client) discard() bool {
 	return ok
 }
 
-// guard makes the connection end with a reset if the process dies, so that the client does not take truncated data for
-// complete: see loop.Loop.Guard. It is called before sending data whose end only the closing of the connection marks.
-// Streams of HTTP/2 and 3 need no guard, since they mark their end explicitly.
+// guard makes the connection end with a reset if the process dies: see loop.Loop.Guard. Call it before sending data
+// that has no length or end marker, since after a normal close the client would take truncated data for complete.
+// Streams of HTTP/2 and 3 mark their end, so they need no guard.
 func (c *client) guard() {
 	if c.via.stream == nil {
 		c.w.Guard(int(c.fd))
@@ -399,7 +403,7 @@ func (c *client) abort() {
 	c.close()
 }
 
-// close ends everything at once.
+// close closes the connection or stream immediately, together with its exchange, and frees its resources.
 func (c *client) close() {
 	c.dropExchange()
 	if c.via.h2 != nil {
@@ -481,7 +485,7 @@ func (c *client) timedOut() {
 		c.x.clientTimeout()
 		c.run()
 	case c.x == nil && c.served && c.draining():
-		// Its next request may be on the way: see Proxy.Drain.
+		// A drain never closes an idle connection, since the next request may be on its way: see Proxy.Drain.
 		c.w.Wheel.Set(&c.timer, c, c.w.Now()+c.timeouts().Idle)
 	case c.x == nil:
 		c.count().headerTime.Add(1)
@@ -498,7 +502,7 @@ func (c *client) timedOut() {
 // A PROXY header or a TLS ClientHello is read with MSG_PEEK. So it stays in the kernel until it is complete, and a
 // connection that sends it in pieces uses no memory here.
 
-// begin decides what a new connection must send first.
+// begin sets the first phase of a new connection, depending on whether it must start with a PROXY header.
 func (c *client) begin(peer netip.Addr) {
 	v := c.f.view.Load()
 	switch {
@@ -510,7 +514,7 @@ func (c *client) begin(peer netip.Addr) {
 	}
 }
 
-// beginProtocol continues with the client's own bytes, after a PROXY header if there is one.
+// beginProtocol checks the client's address, and starts TLS, TCP or HTTP. Any PROXY header has been read by then.
 func (c *client) beginProtocol(v *frontendView) {
 	wait := v.cfg.Timeouts.Header
 	switch {
@@ -537,7 +541,7 @@ func (c *client) peek() (b []byte, ok bool) {
 		return nil, false
 	}
 	n, errno := loop.Peek(int(c.fd), c.w.rbuf)
-	c.readable = false // until more comes
+	c.readable = false // the next epoll event sets it again
 	switch {
 	case errno == unix.EAGAIN:
 		return nil, false
@@ -581,7 +585,8 @@ func (c *client) readProxyHeader() bool {
 	return true
 }
 
-// closeIfEOF gives up a connection if it ended before its first bytes were complete.
+// closeIfEOF is called while the PROXY header or ClientHello is incomplete. It closes the connection if the client has
+// closed its side, since the rest can then never come.
 func (c *client) closeIfEOF() bool {
 	if c.eof {
 		c.count().aborted.Add(1)
@@ -638,7 +643,8 @@ func (c *client) needsNewHandshake(s *tlsServer) bool {
 	return authoritiesChanged || s.hosts != nil && c.peerOutdated()
 }
 
-// draining reports whether a drain ends this connection.
+// draining reports whether a drain is under way that covers this connection: either a drain of all addresses, or one of
+// the local address to which the client has connected.
 func (c *client) draining() bool {
 	addrs := c.w.draining.Load()
 	if addrs == nil || len(*addrs) == 0 {

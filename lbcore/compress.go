@@ -9,16 +9,16 @@ import (
 // CompressionConfig says which responses are compressed, for clients that accept this. Responses that are
 // compressed already, partial, a stream of events, or marked no-transform are never compressed.
 type CompressionConfig struct {
-	// Algorithms are some of "gzip", "br" and "zstd", the preferred first.
+	// Algorithms lists any of "gzip", "br" and "zstd", in order of preference.
 	Algorithms []string
-	// Types are media types, such as "text/html". One "*" at the end or the start stands for any text.
+	// Types are the media types to compress, such as "text/html". A type may begin or end with the wildcard "*".
 	Types []string
 	// MinSize is the size in bytes from which responses are compressed. Responses of unknown size are compressed,
 	// too.
 	MinSize int64
 }
 
-// rule returns nil for a nil configuration.
+// rule compiles the configuration. It returns nil if c is nil.
 func (c *CompressionConfig) rule() (*compress.Rule, error) {
 	if c == nil {
 		return nil, nil
@@ -33,7 +33,7 @@ type CompressionCounters struct {
 	BytesIn, BytesOut uint64 // bytes of the bodies before and after compression
 }
 
-// compressCounts are written by one loop.
+// compressCounts holds one loop's part of the CompressionCounters.
 type compressCounts struct {
 	responses, full, in, out atomic.Uint64
 }

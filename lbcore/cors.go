@@ -37,7 +37,7 @@ func newCORSPolicy(c *route.CORS) *corsPolicy {
 			set(e, "Allow-Credentials", "true")
 		}
 	}
-	if len(c.ExposeHeaders) > 0 { // browsers join this line with the backend's
+	if len(c.ExposeHeaders) > 0 { // Add, not Set: browsers combine our header with the backend's
 		actual.Add = [][2]string{{"Access-Control-Expose-Headers", strings.Join(c.ExposeHeaders, ", ")}}
 	}
 	set(&preflight, "Allow-Methods", c.AllowMethods...)

@@ -19,29 +19,31 @@ import (
 type SourceCount struct {
 	// Limit identifies the limit. It is equal in all proxies in which the limit has the same frontend name, rule or
 	// filter name, rate and SourceLimits.Prefix6. Later versions will compute the same value.
-	Limit  uint64
-	Source [16]byte // the first address of the source's network, as by netip.Addr.As16; or the digest of a key
-	Value  int64    // the meaning depends on the method that returns or takes the count
+	Limit uint64
+	// Source is the first address of the source's network, in the form of netip.Addr.As16. For a limit by key, it is
+	// the digest of the key.
+	Source [16]byte
+	Value  int64 // the meaning depends on the method that returns or takes the count
 }
 
 // maxEarlyCounts bounds the counts that LowerBuckets keeps until the first SetFrontends.
 const maxEarlyCounts = 1 << 17
 
-// sharedLimit is one limit by source.
+// sharedLimit is one rate or connection limit whose counts proxies can exchange.
 type sharedLimit struct {
 	f       *frontend
 	buckets *limit.Buckets
-	prefix6 int        // 128 for digests, all of whose bits count
-	of      uint32     // the limit.Key.Of of this limit's entries
-	rate    limit.Rate // not On for a limit on open connections
+	prefix6 int        // the prefix length by which IPv6 sources are grouped; 128 if the keys are digests
+	of      uint32     // the value of limit.Key.Of that marks this limit's entries in a table
+	rate    limit.Rate // the zero value if the limit is on open connections, not on a rate
 }
 
 // sharedLimits maps each SourceCount.Limit to its limit, and each rate limit back to that ID. Proxy.mu guards it.
 type sharedLimits struct {
 	byID  map[uint64]sharedLimit
-	rates map[*limit.Buckets]map[uint32]uint64 // the IDs by Key.Of
-	// early has what LowerBuckets was told before the first SetFrontends: the time at which each bucket will be full.
-	// The Value of each key is 0.
+	rates map[*limit.Buckets]map[uint32]uint64 // maps a table and a limit.Key.Of to the limit's ID
+	// early holds the counts that LowerBuckets received before the first SetFrontends. It maps each limit and source (a
+	// SourceCount with Value 0) to the time at which that bucket will be full.
 	early map[SourceCount]time.Duration
 }
 
@@ -114,8 +116,8 @@ func (p *Proxy) SourceLimitIDs() (ids []uint64) {
 }
 
 // CollectSpent returns the tokens that the sources have taken from their buckets since the last call. Each Value is the
-// nanoseconds that the bucket needs to regain those tokens. The parameter most bounds the number of counts; the lowest
-// values beyond it are lost.
+// time, in nanoseconds, that the bucket needs to regain those tokens. If there are more counts than the parameter most
+// allows, the lowest are dropped for good.
 func (p *Proxy) CollectSpent(most int) []SourceCount {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -130,9 +132,9 @@ func (p *Proxy) CollectSpent(most int) []SourceCount {
 	return top.cut()
 }
 
-// CollectBuckets returns the buckets that are not full. Each Value is the nanoseconds until the bucket is full. The
-// parameter most bounds the number of counts, and the emptiest buckets are preferred. CollectSpent does not report the
-// tokens again that these counts include.
+// CollectBuckets returns the buckets that are not full. Each Value is the time, in nanoseconds, until the bucket is
+// full. The parameter most bounds the number of counts, and the emptiest buckets are preferred. These counts include
+// all tokens spent so far, so the next CollectSpent does not report those tokens.
 func (p *Proxy) CollectBuckets(most int) []SourceCount {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -147,9 +149,12 @@ func (p *Proxy) CollectBuckets(most int) []SourceCount {
 	return top.cut()
 }
 
-// LowerBuckets takes tokens from each given bucket until it needs at least Value nanoseconds to fill, plus the time for
-// the tokens that were spent here and have not been collected yet. Counts for limits that this proxy does not have are
-// ignored. But counts that come before the first SetFrontends are kept, and applied then.
+// LowerBuckets applies the usage at other proxies to this proxy's token buckets. It takes tokens from each given bucket
+// until the bucket needs at least Value nanoseconds to fill. Tokens that were spent here and have not been collected
+// yet are taken in addition.
+//
+// Counts for limits that this proxy does not have are ignored. Counts that come before the first SetFrontends are kept,
+// and applied then.
 func (p *Proxy) LowerBuckets(counts []SourceCount) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -213,8 +218,8 @@ func (p *Proxy) SetOpenElsewhere(counts []SourceCount) {
 	}
 }
 
-// topCounts collects counts, and keeps the highest of each limit. A table of buckets or connections is locked during
-// add, so the counts are sorted only at the end, or when there are far too many.
+// topCounts collects counts, and keeps the highest of each limit. add runs while a table of buckets or connections is
+// locked, so it must be quick. The counts are therefore cut down only at the end, or when there are far too many.
 type topCounts struct {
 	most int
 	all  []SourceCount

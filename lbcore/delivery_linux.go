@@ -19,9 +19,9 @@ const (
 	never = time.Duration(math.MaxInt64)
 )
 
-// delivery tracks how many of the bytes that were written before a wait began have been acknowledged. Later bytes on
-// the connection do not count, since they belong to other HTTP/2 streams. Each write by its owner resets it to the zero
-// value.
+// delivery tracks how many bytes the client acknowledges while an exchange or an HTTP/2 session waits for it. Only the
+// bytes written before the wait count, since later ones belong to other HTTP/2 streams. The exchange or session resets
+// its delivery to the zero value whenever it writes.
 type delivery struct {
 	checkAt    time.Duration
 	checked    bool
@@ -62,7 +62,8 @@ func (c *client) unwritten() (n int) {
 	return n
 }
 
-// clientKeepsUp credits the client with what it has acknowledged, and reports whether it has time left.
+// clientKeepsUp reports whether the exchange should go on waiting for the client. It counts newly acknowledged bytes as
+// progress, and compares the client's lag behind the minimum rate with the timeout.
 func (x *exchange) clientKeepsUp() bool {
 	if !x.clientRate.waiting {
 		return false
@@ -155,9 +156,11 @@ const (
 	// minResetCheck and maxResetCheck bound the time between two looks at the send queue of a connection in phaseCut.
 	minResetCheck = 10 * time.Millisecond
 	maxResetCheck = time.Second
-	// A client in phaseCut may still send some pings while it reads. But if it sends more than cutKiB, or sends after
-	// it has acknowledged nothing for cutStall, it gets the reset at once, to learn that nobody reads its bytes. During
-	// a drain, cutStall also bounds the wait for a client that acknowledges nothing.
+	// A client in phaseCut may send a little, such as pings, while it reads the rest of the response. It gets the reset
+	// immediately, and so learns that nobody reads its bytes, in two cases: if it sends more than cutKiB in total, or
+	// if it sends anything after acknowledging nothing for cutStall.
+	//
+	// During a drain, cutStall is also how long a client may acknowledge nothing before it is reset.
 	cutKiB   = 16
 	cutStall = 3 * time.Second
 )

@@ -14,7 +14,7 @@
 //
 // Each of the three setters replaces the whole set, and may be called at any time and from any goroutine. A pool,
 // backend or frontend that stays in the set keeps its state. One that is left out first finishes its requests. A
-// backend gets requests after its first good health check.
+// backend gets requests once it has passed its first health check.
 //
 // A zero field means its default. The defaults of [PoolConfig] differ from those of the tandem command: requests do not
 // wait for an app that restarts, and no budget limits the retries. The documentation of PoolConfig names the values

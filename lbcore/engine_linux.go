@@ -18,25 +18,25 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// engine is the loops and their listeners.
+// engine holds the event loops, their listeners, and the state that the loops share.
 type engine struct {
 	workers       []*worker
 	maxConns      int                                // Config.TotalMaxConns; 0: no bound
 	listeners     map[int]*listener                  // by descriptor; guarded by Proxy.mu
 	listening     atomic.Pointer[[]frontendListener] // a copy of listeners that the loops can read without a lock
-	acceptStopped atomic.Bool                        // another process serves the listeners
-	nextLoop      atomic.Uint64                      // which loop gets the next connection of HTTP/3
+	acceptStopped atomic.Bool                        // Proxy.StopAccepting is in effect
+	nextLoop      atomic.Uint64                      // a counter that deals HTTP/3 connections to the loops in turn
 	http3         http3Servers                       // guarded by Proxy.mu
 	arriving      atomic.Int64                       // HTTP/3 connections that have not been handed to a loop yet
 	memory        governor
-	piped         atomic.Int64 // bytes that the pipes of all loops can hold
+	piped         atomic.Int64 // the total capacity, in bytes, of the pipes that the loops use for splicing
 	busyRelays    atomic.Int64 // relays, on all loops, that wait or move data in bulk: see readAhead.endTurn
 	spooled       atomic.Int64 // the sum of readAhead.spool over the busy relays
 	laggingRelays atomic.Int64 // relays, on all loops, whose clients are behind: see lagging
 	clock         *loop.Clock  // shared by all loops
 }
 
-// now is the workers' time, for other goroutines.
+// now returns the time on the loops' clock. Any goroutine may call it.
 func (e *engine) now() time.Duration { return e.clock.Now() }
 
 func newEngine(cfg Config, clock *loop.Clock, draining *atomic.Pointer[[]netip.Addr], sink *logSink) (*engine, error) {
@@ -87,8 +87,8 @@ func (e *engine) run(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// setListeners replaces all listeners. After an error, nothing is changed. A descriptor that stays keeps its
-// loop.
+// setListeners replaces all listeners. If a descriptor is invalid, the old listeners remain. A descriptor that is in
+// both the old and the new set stays on its loop.
 func (e *engine) setListeners(set []listenerConfig) error {
 	next := make(map[int]*listener, len(set))
 	var errs []error
@@ -171,14 +171,15 @@ func (e *engine) closeBackend(b *Backend) {
 	}
 }
 
-// backendGone is called when b is down, or has left its pool.
+// backendGone tells every loop that b is down, or has left its pool.
 func (e *engine) backendGone(b *Backend) {
 	for _, w := range e.workers {
 		w.Post(func() { w.backendGone(b) })
 	}
 }
 
-// backendSuspect is called by the checker when nothing comes from b any more.
+// backendSuspect tells every loop that b has become suspect, so that requests that are still connecting to b try
+// another backend as well.
 func (e *engine) backendSuspect(b *Backend) {
 	for _, w := range e.workers {
 		w.Post(func() { w.backendSuspect(b) })
@@ -213,7 +214,7 @@ func (e *engine) goAway() {
 // keptStructs is how many unused exchange structs, and how many unused stream structs, a loop keeps for reuse.
 const keptStructs = 1024
 
-// worker is one loop with everything that belongs to it. Everything below runs on its thread.
+// worker is one event loop with its connections, buffers and other state. Its methods run on the loop's thread.
 type worker struct {
 	*loop.Loop
 	slot     int
@@ -247,7 +248,7 @@ type worker struct {
 	wakePosted  atomic.Bool         // a call of serveQueues is posted and has not run yet
 	serveQueues func()              // the method value w.serveWaiting, stored so that posting it does not allocate
 
-	tlsOut            []byte // encrypted by TLS, to be sent
+	tlsOut            []byte // ciphertext that TLS has produced and that is to be sent
 	handshakes        int    // the number of TLS handshakes under way with clients
 	maxHandshakes     int
 	handshakeQueue    []*client      // clients that wait for their handshake to begin
@@ -256,7 +257,9 @@ type worker struct {
 	handshakesStopped bool // no more handshakes begin
 	sessions          map[*h2session]struct{}
 
-	histories map[*client]budget.History // the clients' progress at the last memory sweep; nil if there is none to remember
+	// histories has the progress that each client had made at the last memory sweep. It is nil if there is nothing to
+	// remember.
+	histories map[*client]budget.History
 
 	sink     *logSink // shared by all loops
 	access   logState
@@ -328,7 +331,7 @@ func (w *worker) freeExchange(x *exchange) {
 	}
 }
 
-// httpDate returns the Date field's value, made once a second.
+// httpDate returns the value for a Date header. The text is cached for up to a second.
 func (w *worker) httpDate() []byte {
 	if sec := int64(w.Now() / time.Second); sec != w.dateSec || w.date == nil {
 		w.dateSec = sec

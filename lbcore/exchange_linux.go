@@ -12,23 +12,23 @@ type exchange struct {
 	w *worker
 	c *client
 
-	// These fields are kept for the next request on the connection. in has the bytes that were read and not used yet;
-	// the others are kept to reuse their memory.
+	// These fields survive from one request on the connection to the next. The buffer named in holds the bytes that
+	// were read from the client but not used yet. The other fields are kept only to reuse their memory.
 	in      []byte
 	req     http1.Request
 	resp    http1.Response
-	upgrade []byte // the protocols that the request asks for
+	upgrade []byte // the protocols in the request's Upgrade header
 
 	corsChanges *http1.Fields // the CORS changes to the response's headers; valid if cors.policy is set
 
 	requestState
 }
 
-// requestState is forgotten after each request. Its fields are grouped by direction.
+// requestState is the part of an exchange that is cleared after each request. Its fields are grouped by direction.
 type requestState struct {
 	view          *frontendView
-	targetPool    *Pool         // the pool that serves it; nil: there is none
-	responseEdits *http1.Fields // fields to set on its final response
+	targetPool    *Pool         // the pool that is to serve the request; nil if there is none
+	responseEdits *http1.Fields // headers to set on the final response
 	rule          *ruleAction   // the action of the rule that the request matches; nil if it matches none
 
 	filters    *filterChain
@@ -41,17 +41,19 @@ type requestState struct {
 	// From the client.
 	pipelined  bool          // exchange.in holds the beginning of the next request
 	raw        bool          // not HTTP: the connection becomes a tunnel (ModeTCP)
-	headDoneAt time.Duration // when its head was complete; 0 if it was refused
-	source     netip.Addr    // the client's address, also behind a trusted proxy; invalid if no limit needs it
+	headDoneAt time.Duration // when the request's head was complete; 0 if the head was refused
+	// source is the client's address. Behind a trusted proxy, it is the address that the proxy has named. It is the
+	// zero value if no limit needs it.
+	source netip.Addr
 
 	// Facts about the request that are still needed when its head's bytes are gone.
 	effect                   effect
 	headOnly, wantsKeepAlive bool
-	schemeNamed, namedHTTPS  bool // a trusted proxy has named the scheme, and it is https: see readScheme
+	schemeNamed, namedHTTPS  bool // whether a trusted proxy has named the scheme, and whether it named https
 	minor                    int
 
-	// To the backend. While replayable is true, toBackend.out has everything that was taken from the client so
-	// far.
+	// To the backend. While replayable is true, toBackend.out still holds all of the request that was read so far, so a
+	// retry can send it again.
 	toBackend  relay
 	replayable bool
 	hasBody    bool
@@ -60,16 +62,16 @@ type requestState struct {
 
 	attempt
 	retryState
-	queued       queueEntry  // its entry in the pool's queue, while all backends are at their MaxConn
-	pause        *retryPause // nil unless it waits for its next retry
-	signInPaused bool        // it has waited for a sign-in service that restarts
+	queued       queueEntry  // the request's place in the pool's queue, while all backends are at their MaxConn
+	pause        *retryPause // nil unless the request is waiting for its next retry
+	signInPaused bool        // the request has waited for a sign-in service to restart
 	hedgedConn   *upstream   // the earlier of two racing connection attempts: see hedge
-	connAuth     bool        // it authenticates the whole connection (NTLM, Negotiate): see upstream.makePrivate
+	connAuth     bool        // the request authenticates the connection (NTLM, Negotiate): see upstream.makePrivate
 
 	// From the backend.
 	partialHead     []byte // the bytes so far of a response head that is still incomplete
 	interim         int    // 1xx responses so far
-	gotResponseByte bool   // a byte of a response came
+	gotResponseByte bool   // the backend has sent at least one byte of a response
 	responseStarted bool   // the head of the final response was passed on
 
 	// To the client.
@@ -77,8 +79,8 @@ type requestState struct {
 	keepAlive         bool          // the client's connection stays open after this response
 	clientRate        rateMeter     // how far the client lags behind the minimum rate
 	delivery          delivery      // what the client has acknowledged while the exchange waits for it
-	lastActivity      time.Duration // when the client last sent or took something
-	halfCloseDeadline time.Duration // when a client that closed its sending side is given up
+	lastActivity      time.Duration // when the client last sent or received bytes
+	halfCloseDeadline time.Duration // when to stop waiting for a response, if the client has closed its sending side
 	leftInQueue       bool          // the client had closed its side while the request was queued
 
 	tunnel tunnel
@@ -155,7 +157,7 @@ func (x *exchange) upstreamPending() bool {
 	return x.toBackend.pending() || x.up.tlsPending()
 }
 
-// flush sends what waits for the client.
+// flush writes pending bytes to the client.
 func (x *exchange) flush() bool {
 	if !x.c.writable {
 		return false
@@ -219,8 +221,8 @@ func (x *exchange) armHalfClose() {
 	x.leftInQueue = x.leftInQueue || x.queued.queue != nil
 	x.deferInQueue()
 	if x.leftInQueue && x.outlivesClient() {
-		// The request is not timed out. If it gave up its place while the app still works on it, the next request
-		// would exceed the backend's MaxConn.
+		// Do not time the request out. That would free its slot in the backend's MaxConn while the app still works on
+		// it, so the next request would exceed the limit.
 		x.w.Wheel.Stop(&x.c.timer)
 	} else {
 		x.w.Wheel.Set(&x.c.timer, x.c, x.halfCloseDeadline)
@@ -233,7 +235,7 @@ func (x *exchange) clientTimeout() {
 		return
 	}
 	x.delivery = delivery{}
-	x.clientRate = rateMeter{} // the client gets new time to take our response
+	x.clientRate = rateMeter{} // restart the timeout, so that the client has time to receive our response
 	if s := x.c.via.stream; s != nil && s.starvedByOthers(x.clientLimits()) {
 		return
 	}
@@ -248,9 +250,9 @@ func (x *exchange) clientTimeout() {
 	x.fail(408)
 }
 
-// mayKeepAlive reports whether the client's connection may stay open after this response. If we want to close it, but the
-// client has sent requests ahead, these are answered first: after "Connection: close" they would be lost (RFC
-// 9112, 9.6).
+// mayKeepAlive reports whether the client's connection may stay open after this response. Even if the proxy wants to
+// close the connection, it stays open while pipelined requests are waiting: after "Connection: close" they would be
+// lost (RFC 9112, 9.6).
 func (x *exchange) mayKeepAlive() bool {
 	c := x.c
 	if !x.wantsKeepAlive || !c.mustReconnect() {
@@ -277,7 +279,7 @@ func (x *exchange) fail(status int) {
 	x.sendError(status)
 }
 
-// countLatency is called when the request has ended in order.
+// countLatency adds the duration of a request that has ended normally to the frontend's histogram.
 func (x *exchange) countLatency() {
 	if x.headDoneAt != 0 {
 		x.c.count().latency.observe(x.w.Now() - x.headDoneAt)

@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// Failback says what happens when a backend comes back up that is preferred to the backend in use.
+// Failback says what happens when a preferred backend comes back up while another backend is in use.
 type Failback string
 
 // With FailbackAll and FailbackNever one backend at a time has all connections: the selected one. It is chosen in the
 // order of Pool.Set, backups last. Both imply PoolConfig.CloseOnDown.
 const (
 	FailbackNew   Failback = "new"   // the returning backend gets the new connections (the default)
-	FailbackAll   Failback = "all"   // the returning backend is selected at once
+	FailbackAll   Failback = "all"   // the returning backend is selected immediately
 	FailbackNever Failback = "never" // the selected backend stays until it fails
 )
 
@@ -20,13 +20,14 @@ func (f Failback) single() bool { return f == FailbackAll || f == FailbackNever 
 
 // PeerView is what other proxies know of a pool with CloseOnDown.
 type PeerView struct {
-	// Up has the IDs of the backends that pass the checks of a balancer that could take over. If such a backend does
-	// not answer this proxy, the fault may be this host's. So the backend keeps its connections, and stays selected.
+	// Up has the IDs of the backends that are up for another balancer, one that could take over from this proxy. If
+	// such a backend does not answer this proxy, the fault may be this host's. So the backend keeps its connections,
+	// and stays selected.
 	Up []string
 	// Present is the ID of the backend that the other proxies have selected: see Failback. Unless Follow is set, it is
 	// used only while this pool has not selected a backend itself.
 	Present string
-	Follow  bool // another proxy selects the backend
+	Follow  bool // another proxy decides, so Present overrides this pool's own selection
 
 	// UpAt and PresentAt have the addresses or sockets of the backends in Up and Present, where they are known. They
 	// identify a server that has another ID in this proxy.
@@ -54,9 +55,9 @@ type candidate struct {
 	name      candidateName
 }
 
-// candidateName is equal for backends whose addresses come from the same host name. None of these backends is preferred
-// to another, so the connections do not move when the name gains an address. A backend without a host name has the zero
-// value.
+// candidateName groups the backends whose addresses come from the same host name. Within a group no backend is
+// preferred, so connections do not move when the name resolves to a further address. A backend without a host name has
+// the zero value.
 type candidateName struct {
 	host   string
 	port   uint16
@@ -70,9 +71,9 @@ func (b *Backend) candidateName() candidateName {
 	return candidateName{b.host, b.addr.Port(), b.backup.Load()}
 }
 
-// choosePresent returns the ID of the backend that is to have all connections. It is a pure function. present is the
-// current choice, and all has the candidates in the order of preference. While no backend is usable, the choice stays
-// as it is.
+// choosePresent returns the ID of the backend to select, which is to get all connections. present is the ID of the
+// backend that is selected now, and all lists the candidates in order of preference. While no backend is usable, the
+// selection does not change.
 func choosePresent(f Failback, present string, peers PeerView, all []candidate) string {
 	if peers.Follow && peers.Present != "" {
 		return peers.Present
@@ -97,14 +98,14 @@ func choosePresent(f Failback, present string, peers PeerView, all []candidate) 
 	return present
 }
 
-// spared reports whether b keeps its connections although it is down: it has given no bad answer, and another balancer
-// sees it up. The result is computed from st and not stored, so that no snapshot can show such a backend as down but
-// not yet spared.
+// spared reports whether b keeps its connections although it is down. It does if another balancer sees it up, unless it
+// has given this proxy's check a bad answer. The result is computed from st rather than stored, so that a snapshot can
+// never show b as down before it shows b as spared.
 func (b *Backend) spared(st *healthStatus) bool {
 	return !st.up && !st.refused && b.upElsewhere.Load()
 }
 
-// markUpElsewhere passes the peers' view on to the backends. p.mu is held.
+// markUpElsewhere records in each backend whether another balancer sees it up. p.mu is held.
 func (p *Pool) markUpElsewhere() {
 	for _, b := range p.backends {
 		b.upElsewhere.Store(p.cfg.CloseOnDown && (slices.Contains(p.peers.Up, b.id) || slices.Contains(p.peers.UpAt, b.address())))

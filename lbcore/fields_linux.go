@@ -89,7 +89,8 @@ func (x *exchange) hashKey(pool *poolView) uint64 {
 	return pool.fallbackKey(&x.req, &x.view.forwarded, &x.c.peer)
 }
 
-// readScheme remembers the scheme that a trusted proxy names, since the response needs it, too.
+// readScheme stores the scheme that a trusted proxy has named in the request's headers. It is still needed for the
+// response, when those headers are gone.
 func (x *exchange) readScheme() {
 	if fwd := &x.view.forwarded; !fwd.trusted.Empty() && fwd.trusts(netip.AddrFrom16(x.c.peer).Unmap()) {
 		s := fwd.scheme(&x.req)
@@ -125,7 +126,7 @@ func (x *exchange) clientPort() []byte {
 		host = firstItem(h)
 	}
 	port := portIn(host)
-	otherScheme := !bytes.Equal(x.scheme(), x.c.via.proto) // then our own port cannot be the client's
+	otherScheme := !bytes.Equal(x.scheme(), x.c.via.proto) // if so, the client cannot have used our port
 	switch {
 	case port != nil && !(otherScheme && bytes.Equal(port, own)):
 		return port

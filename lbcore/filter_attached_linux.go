@@ -23,8 +23,8 @@ func newAttachFilter(v *frontendView, rule *ruleAction) filter {
 	})
 }
 
-// attached returns the set of the entries of FrontendConfig.Filters with these names. ok is false if an entry is
-// missing. The request must then be refused, since it would lack that entry's protection.
+// attached returns the bit set of the entries of FrontendConfig.Filters that have these names. ok is false if a name is
+// unknown. The request must then be refused, since it would lack that entry's protection.
 func (v *frontendView) attached(names []string) (set uint64, ok bool) {
 	for _, name := range names {
 		i := slices.IndexFunc(v.cfg.Filters, func(f route.Filter) bool { return f.Name == name })

@@ -9,8 +9,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/password"
 )
 
-// newPasswordChecker returns the checker that all loops share. It gets a quarter of the processors, and at most four,
-// since hashing a password may need much memory.
+// newPasswordChecker returns the password checker that all loops share. It may use a quarter of the processors. It
+// never uses more than four, since hashing a password may need much memory.
 func newPasswordChecker() *password.Checker {
 	processors := min(runtime.GOMAXPROCS(0), runtime.NumCPU()+1) // GOMAXPROCS may far exceed the number of CPUs
 	return password.NewChecker(min(float64(processors)/4, 4))

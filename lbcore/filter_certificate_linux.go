@@ -30,7 +30,7 @@ func newCertificateFilter(v *frontendView) filter {
 			return proceed
 		}
 		if p.outdated = s.asks(p.serverName); p.outdated && x.c.via.stream != nil {
-			x.c.via.stream.h.goAway() // at once, or the client would repeat the request on this connection
+			x.c.via.stream.h.goAway() // send GOAWAY now, or the client would retry on this same connection
 		}
 		return x.reject(421, "misdirected")
 	})
@@ -50,7 +50,7 @@ func (v *frontendView) usesCertificate() bool {
 type tlsPeer struct {
 	serverName string
 	asked      bool                // the handshake has asked the client for a certificate
-	outdated   bool                // after a reload, serverName needs a certificate that this handshake cannot supply
+	outdated   bool                // since a reload, serverName needs a certificate that the connection lacks
 	chain      []*x509.Certificate // the client's certificates; empty if it has sent none
 
 	checkedBy   *x509.CertPool     // the authorities against which chain was last verified
@@ -65,7 +65,8 @@ func (c *client) connection() *client {
 	return c
 }
 
-// tlsPeer returns the peer of c's connection. It is empty if there was no handshake.
+// tlsPeer returns what the TLS handshake of c's connection has revealed. Without a completed handshake, the result is
+// empty.
 func (c *client) tlsPeer() *tlsPeer {
 	via := c.connection().via
 	if via.peer != nil {
@@ -107,7 +108,8 @@ func (p *tlsPeer) certificateUnder(s *tlsServer) *route.Certificate {
 	return p.certificate
 }
 
-// peerOutdated reports whether the connection can no longer serve the name that it was made for.
+// peerOutdated reports whether, since a reload, the connection's server name needs a client certificate that the
+// connection lacks.
 func (c *client) peerOutdated() bool {
 	p := c.connection().via.peer
 	return p != nil && p.outdated

@@ -18,9 +18,9 @@ type corsState struct {
 	policy  *corsPolicy // nil if no matching entry of FrontendConfig.Filters has CORS
 }
 
-// newCORSFilter prepares the CORS headers, and responds to preflights. It runs before the filters that enforce limits
-// and passwords for a rule or an entry. A preflight has no credentials, so they would refuse it. And without CORS
-// headers a page cannot even read a refusal.
+// newCORSFilter prepares the CORS headers, and responds to preflights. It runs before the filters for passwords and for
+// the limits of rules and entries, for two reasons. A preflight has no credentials, so a password filter would refuse
+// it. And a page can read a refusal only if the refusal has CORS headers.
 func newCORSFilter(v *frontendView, _ *ruleAction) filter {
 	if v.table == nil || v.table.cors == 0 {
 		return nil
@@ -74,9 +74,9 @@ func (x *exchange) allowOrigin(lines *http1.Fields) {
 	}
 }
 
-// replyToPreflight responds with the allowed methods and headers, which the browser compares with its request. If the
-// policy allows all methods or all headers, the response echoes the requested ones, since "*" covers neither requests
-// with credentials nor Authorization.
+// replyToPreflight responds with the allowed methods and headers. If the policy allows all methods or all headers, the
+// response echoes the requested ones. A "*" would not do: browsers do not apply it to requests with credentials, nor to
+// the Authorization header.
 func (x *exchange) replyToPreflight(method, headers []byte) step {
 	p := x.cors.policy
 	x.allowOrigin(p.preflight)
@@ -90,8 +90,8 @@ func (x *exchange) replyToPreflight(method, headers []byte) step {
 	return x.reply(http1.LocalReply{Status: 204})
 }
 
-// prepareEarlyCORS is prepareCORS for a request with a whole head that is refused before its rule is known, as by a limit of
-// the frontend.
+// prepareEarlyCORS prepares the CORS headers for a request that is refused before its rule is known, for example by a
+// limit of the frontend. The request's head must be complete.
 func (x *exchange) prepareEarlyCORS() {
 	t := x.view.table
 	if t == nil || t.cors == 0 || x.cors.decided {

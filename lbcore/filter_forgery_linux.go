@@ -8,9 +8,9 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// newForgeryFilter removes headers that the client may have forged: those that the apps in the rule's pools trust
-// because some frontend sets them (see vouchedHeaders). It must follow all filters that suspend a request, since a
-// suspension parses the head again, which would restore the removed lines.
+// newForgeryFilter removes the client's own copies of headers that the apps trust because some frontend sets them (see
+// vouchedHeaders). It must run after all filters that can suspend a request: a suspension parses the head again, which
+// would restore the removed headers.
 func newForgeryFilter(v *frontendView, rule *ruleAction) filter {
 	var r *route.Rule
 	if rule != nil {
@@ -30,8 +30,9 @@ func newForgeryFilter(v *frontendView, rule *ruleAction) filter {
 	h.address = slices.DeleteFunc(h.address, func(name string) bool {
 		return http1.NamesClientAddress([]byte(name)) || name == v.cfg.ClientAddressHeader
 	})
-	// An EditRequest would turn a header such as the client's X-Real-IP into a line of our own, which would reach the
-	// backend. So if any entry has an edit, such headers are removed here first.
+	// A header that an EditRequest has changed is sent to the backend as one of the proxy's own. A forged address
+	// header, such as X-Real-IP, could get through that way. So if any entry has an EditRequest, this filter removes
+	// the address headers first.
 	edits := v.table.where(func(f *route.Filter) bool { return len(f.EditRequest) > 0 }) != 0
 	if len(h.identity)+len(h.address) == 0 && !edits {
 		return nil

@@ -56,8 +56,8 @@ func (x *exchange) applySignIn(a *forwardAuth, s *subrequest, r signInResult, er
 		// The request ends at the sign-in service, so the log and the error page use the service's pool.
 		x.targetPool, x.pool = s.pool, s.pool.view.Load()
 		x.rec.backend, x.rec.retries = s.last, max(0, len(s.attempts)-1)
-		// The deferred entries apply their rate limits, but not their allow and deny lists: a 403 would replace the
-		// redirect to the sign-in page.
+		// Apply the rate limits of the filter entries that were waiting for the client's identity. Skip their allow and
+		// deny lists, since a 403 would replace the redirect to the sign-in page.
 		set := x.fittingIdentity()
 		if x.fitting |= set; x.limitRates(set) == respond {
 			return respond
@@ -75,7 +75,7 @@ func (x *exchange) applySignIn(a *forwardAuth, s *subrequest, r signInResult, er
 	return x.repeatFilter()
 }
 
-// signInHeader returns the headers that describe the request to the service.
+// signInHeader returns the headers that describe the client's request to the sign-in service.
 func (x *exchange) signInHeader(a *forwardAuth) textproto.MIMEHeader {
 	r, t, h := &x.req, x.view.table, textproto.MIMEHeader{}
 	trusted := x.fromTrustedProxy()

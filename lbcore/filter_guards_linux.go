@@ -1,8 +1,8 @@
 package lbcore
 
-// This file keeps a request from bypassing a rule's protection by spelling the path differently, or through a rewrite.
-// A guard is a rule that does not route the request, but whose password, rate, body limit and filters apply to it for
-// that reason: see route.Table.Protect.
+// This file keeps a request from bypassing a rule's protection by spelling its path differently, or through a rewrite.
+// A guard is a rule that does not route the request, but would match its path in another spelling or after the rewrite.
+// The guard's password, rate, body limit and filters then apply too: see route.Table.Protect.
 
 // guardState is what a request remembers of its guards.
 type guardState struct {

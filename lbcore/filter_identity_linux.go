@@ -10,7 +10,7 @@ type identityState struct {
 	certificate  *route.Certificate // the client's verified certificate, or nil
 	user         string             // the name from a password check, or else from a sign-in service; "" if unknown
 	signInFields []signInField      // the headers that the sign-in services have returned
-	deferred     uint64             // matching filter entries whose conditions on user or signInFields are still open
+	deferred     uint64             // bit set of the filter entries that wait until the client's identity is known
 }
 
 // readingIdentity returns the filter entries with a condition on the user, or on a header of a sign-in service. t may
@@ -22,9 +22,9 @@ func (t *filterTable) readingIdentity() uint64 {
 	return t.where((*route.Filter).ReadsUser) | t.conditions.AfterSignIn()
 }
 
-// newIdentityDeferral moves the entries of readingIdentity from x.fitting to x.deferred, until it is known who the
-// client is. The parts of these entries that cannot wait fail closed: their passwords and sign-in services are
-// demanded, and their CORS allows nothing.
+// newIdentityDeferral postpones the filter entries whose conditions depend on who the client is, by moving them from
+// x.fitting to x.deferred. Some settings cannot wait, and take the safe side: a deferred entry still demands its
+// password and its sign-in, and its CORS allows nothing.
 func newIdentityDeferral(v *frontendView, _ *ruleAction) filter {
 	set := v.table.readingIdentity()
 	if set == 0 {
@@ -37,7 +37,8 @@ func newIdentityDeferral(v *frontendView, _ *ruleAction) filter {
 	})
 }
 
-// newUserFilter applies the deferred entries that match the user and need not wait for a sign-in service.
+// newUserFilter runs after the password checks. It applies the deferred filter entries whose conditions match the
+// user's name, except for those that must still wait for a sign-in service.
 func newUserFilter(v *frontendView, _ *ruleAction) filter {
 	if v.table.where((*route.Filter).ReadsUser) == 0 {
 		return nil
@@ -67,7 +68,7 @@ func (x *exchange) admitEntries(set uint64) step {
 	return x.limitByTable(set)
 }
 
-// fittingUser returns the entries of a set that fit the user.
+// fittingUser returns the filter entries in set whose conditions on the user match x.user.
 func (x *exchange) fittingUser(set uint64) uint64 {
 	if set == 0 {
 		return 0
@@ -75,7 +76,8 @@ func (x *exchange) fittingUser(set uint64) uint64 {
 	return set & x.view.table.where(func(f *route.Filter) bool { return f.MatchesUser(x.user) })
 }
 
-// fittingIdentity returns the deferred entries that fit all that is known of the client.
+// fittingIdentity returns the deferred filter entries whose conditions match both the user and the headers from the
+// sign-in services.
 func (x *exchange) fittingIdentity() uint64 {
 	r := x.routeRequest()
 	return x.view.table.conditions.MatchSignIn(x.fittingUser(x.deferred), &r)

@@ -9,7 +9,7 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// maxKeyValues bounds the different values that one request may have for a key.
+// maxKeyValues is how many different values a request may have for the header or cookie by which it is rate-limited.
 const maxKeyValues = 4
 
 // A charge is a bucket from which a request takes a token.
@@ -59,9 +59,9 @@ func newKeyRateFilter(v *frontendView, _ *ruleAction) filter {
 	})
 }
 
-// chargeKeys adds the request's buckets for the limit l to the loop's charges, and returns the longest wait among them.
-// If the request has several values for the key, each is charged, since an app may read any of them. ok is false if
-// there are more than maxKeyValues.
+// chargeKeys appends to x.w.keys.charges the buckets of the limit l from which the request must take a token. It
+// returns the longest time until one of them has a token. If the request has several values for the key, each value is
+// charged, since an app may read any of them. ok is false if there are more than maxKeyValues.
 func (x *exchange) chargeKeys(l *keyLimit, now time.Duration) (wait time.Duration, ok bool) {
 	s, values, bySource := &x.w.keys, 0, false
 	x.eachKeyValue(l, func(value []byte) {

@@ -80,7 +80,7 @@ type bodyFilter interface {
 	release()
 }
 
-// filterFunc is a filter that needs no type of its own.
+// filterFunc adapts a function to the filter interface.
 type filterFunc func(*exchange) step
 
 func (f filterFunc) onRequest(x *exchange) step { return f(x) }
@@ -89,7 +89,7 @@ func (f filterFunc) onRequest(x *exchange) step { return f(x) }
 type step uint8
 
 const (
-	proceed step = iota // go on with the next filter, and after the last one with a backend
+	proceed step = iota // run the next filter; after the last one, send the request to a backend
 	respond             // send a local reply: see exchange.reply and exchange.reject
 	suspend             // wait for ticket.resume: see exchange.ticket
 )
@@ -171,13 +171,13 @@ func (x *exchange) filterResponse() []byte {
 	return lines
 }
 
-// repeatFilter makes the current filter see the request once more when it proceeds.
+// repeatFilter makes the current filter run again for this request, instead of the next filter.
 func (x *exchange) repeatFilter() step {
 	x.nextFilter--
 	return proceed
 }
 
-// reply ends the request with a as its response.
+// reply makes the proxy itself answer the request, with the given response.
 func (x *exchange) reply(a http1.LocalReply) step {
 	x.w.localReply = a
 	return respond
@@ -202,7 +202,7 @@ type ticket struct {
 }
 
 // ticket returns the ticket with which to resume the request. A filter calls it just before it returns suspend. The
-// filter must bound the wait.
+// filter must make sure that it resumes the request within a bounded time.
 func (x *exchange) ticket() ticket {
 	x.w.tickets++
 	x.suspended = x.w.tickets

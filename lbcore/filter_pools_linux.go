@@ -13,7 +13,7 @@ func newTablePoolFilter(v *frontendView, rule *ruleAction) filter {
 		r = rule.Rule
 	}
 	others := v.table.where(func(f *route.Filter) bool { return !f.AppliesTo(r, v.cfg.Pool) })
-	var byShare map[*Pool]uint64 // for each pool of a split, the further entries to remove
+	var byShare map[*Pool]uint64 // if the rule splits its traffic, more entries to remove, by the chosen pool
 	if v.table.where(func(f *route.Filter) bool { return len(f.SkippedShares(r)) > 0 }) != 0 {
 		byShare = map[*Pool]uint64{}
 		for i, s := range r.Split {

@@ -34,8 +34,9 @@ func (x *exchange) matchResponse(status int) {
 	}
 }
 
-// matchLocalReply does for a local reply what responseMatcher does for a backend's response. It writes the head without
-// the configured changes and parses it, so that conditions see each header that the reply has by itself.
+// matchLocalReply removes from x.fitting the entries whose conditions a reply of the proxy itself does not meet.
+// Conditions need a parsed head, so it serializes the reply's head, without the configured header changes, and parses
+// that into x.resp.
 func (x *exchange) matchLocalReply(a *http1.LocalReply) {
 	if x.fitting == 0 || x.fitting&x.view.table.conditional == 0 {
 		return

@@ -83,7 +83,8 @@ func (x *exchange) noRule() step {
 	return x.reply(x.errorPage(404))
 }
 
-// newBodyLimitFilter narrows the limit of the body. The head was parsed with the widest limit of all rules.
+// newBodyLimitFilter applies the rule's own limit on the size of the body. Until the rule was known, the request had
+// the largest limit of all rules.
 func newBodyLimitFilter(v *frontendView, rule *ruleAction) filter {
 	maximum := v.bodyLimitOf(rule)
 	if maximum == v.limits.Body {
@@ -92,7 +93,7 @@ func newBodyLimitFilter(v *frontendView, rule *ruleAction) filter {
 	return filterFunc(func(x *exchange) step { return x.limitBody(maximum) })
 }
 
-// bodyLimitOf returns the limit for the requests of a rule, which may be nil. 0 means that there is none.
+// bodyLimitOf returns the body limit for the requests of rule, or 0 for no limit. rule may be nil.
 func (v *frontendView) bodyLimitOf(rule *ruleAction) int64 {
 	if rule == nil {
 		return v.cfg.Limits.Body
@@ -116,7 +117,7 @@ func newRuleReply(v *frontendView, rule *ruleAction) filter {
 	case rule.Status != 0 && rule.Body == "":
 		return filterFunc(func(x *exchange) step {
 			a := x.errorPage(rule.Status)
-			a.MayCache = true // the rule asks for this status, so it is not a passing failure
+			a.MayCache = true // the status is configured, not a temporary failure
 			return x.reply(a)
 		})
 	case rule.Status != 0:
@@ -148,7 +149,7 @@ func newRewriteFilter(v *frontendView, rule *ruleAction) filter {
 	})
 }
 
-// newMaxForwardsFilter responds if the proxy is the last recipient that the request may reach (RFC 9110, 7.6.2).
+// newMaxForwardsFilter answers a request itself if its Max-Forwards header is 0 (RFC 9110, 7.6.2).
 func newMaxForwardsFilter(*frontendView, *ruleAction) filter { return maxForwardsFilter{} }
 
 type maxForwardsFilter struct{}

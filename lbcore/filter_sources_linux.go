@@ -7,8 +7,9 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/limit"
 )
 
-// checkSource checks the source of a connection before anything from the client itself is read. It returns false
-// if it has ended the connection. A plain HTTP connection is refused with a response to its first request.
+// checkSource applies the limits by source address to a new connection, before the client's data is read. It returns
+// false if it has refused and ended the connection. A refused plain HTTP connection stays open instead, with c.refused
+// set, so that it can get an error response.
 func (c *client) checkSource(v *frontendView) bool {
 	if v.limiter == nil {
 		return true
@@ -30,7 +31,7 @@ func (c *client) checkSource(v *frontendView) bool {
 	return false
 }
 
-// mayConnect applies SourceLimits.ConnectFrom. g may be nil.
+// mayConnect reports whether SourceLimits.ConnectFrom allows the host that has opened the connection. g may be nil.
 func (c *client) mayConnect(g *sourceLimiter) bool {
 	if g == nil || g.connectFrom.Empty() {
 		return true
@@ -46,14 +47,15 @@ func (c *client) countedKey() limit.Key {
 	return limit.KeyOf(c.peer, int(c.countedBits), uint32(c.countedBits))
 }
 
-// admit decides whether to accept a connection, and counts it.
+// admit returns why the connection must be refused, or notRefused. It also counts the connection towards the limits of
+// its source.
 func (c *client) admit(v *frontendView) refusal {
 	g, a := v.limiter, netip.AddrFrom16(c.peer).Unmap()
 	switch tcp := v.cfg.Mode == ModeTCP; {
 	case !c.mayConnect(g):
 		return sourceDenied
 	case !tcp && v.forwarded.trusts(a):
-		return notRefused // the source of each request is checked later
+		return notRefused // a trusted proxy: the client that it names is checked with each request
 	case !g.allows(a):
 		return sourceDenied
 	case g.maxConn > 0 && !c.f.conns.Enter(limit.KeyOf(c.peer, g.prefix6, uint32(g.prefix6)), g.maxConn):

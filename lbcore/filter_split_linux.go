@@ -22,8 +22,8 @@ type splitRank uint8
 const (
 	noBackend  splitRank = iota // the pool cannot serve the request
 	anyBackend                  // the pool has an available backend, or keeps its share: see Pool.KeepShare
-	ownPool                     // as anyBackend, and the request's cookie names a backend of it that is down or gone
-	ownBackend                  // the request's cookie names a backend of the pool that gets requests
+	ownPool                     // like anyBackend, and the sticky cookie names a down or removed backend of this pool
+	ownBackend                  // the request's sticky cookie names an available backend of the pool
 )
 
 // onRequest picks at random, by weight, among the pools of the best rank. If several of these pools have given the
@@ -47,7 +47,7 @@ func (f splitFilter) onRequest(x *exchange) step {
 	return proceed
 }
 
-// rankPool ranks p, which may be nil.
+// rankPool returns how well the pool p suits the request. p may be nil.
 func (x *exchange) rankPool(p *Pool) splitRank {
 	if p == nil {
 		return noBackend

@@ -109,9 +109,9 @@ func (x *exchange) requestChanges() *http1.Fields {
 	}
 	f, fwd := &x.w.changes, &x.view.forwarded
 	for _, name := range [...]string{fwd.addrField, fwd.idField, fwd.hostField} {
-		x.req.Drop(name) // so that no substitution brings the client's value back
+		x.req.Drop(name) // the proxy sets this header, and a substitution could bring the client's value back
 	}
-	for e := range t.each(x.fitting) { // these too are dropped before any substitution runs
+	for e := range t.each(x.fitting) { // drop the headers of all entries before any substitution runs
 		x.req.DropMatching(e.request.dropped)
 	}
 	x.dropForgedIdentity()
@@ -136,7 +136,7 @@ func (x *exchange) responseChanges(p *http1.Response) *http1.Fields {
 	}
 	f := &x.w.changes
 	f.Reset(false)
-	if p == nil { // the refusal of a sign-in service is changed like a backend's response
+	if p == nil { // merge a sign-in service's refusal first, so that the configured changes override it
 		f.Merge(x.signInResponse)
 	}
 	f.Merge(x.responseEdits)

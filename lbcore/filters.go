@@ -24,7 +24,7 @@ type filterTable struct {
 	passwords, signIns, uncompressed uint64        // the entries with Auth, ForwardAuth and NoCompression
 	cors                             uint64        // the entries with CORS
 	conditional                      uint64        // the entries with conditions on the response
-	identity                         *http1.Fields // removes the headers that only a sign-in service may set
+	identity                         *http1.Fields // an edit that removes the headers reserved for sign-in services
 
 	identityHeaders route.IdentityHeaders // the headers that filters set from the client's certificate or user name
 	signInHeaders   route.IdentityHeaders // the headers that only a sign-in service may set
@@ -102,8 +102,8 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 			t.passwords |= 1 << i
 		}
 		if a := f.ForwardAuth; a != nil {
-			// Credentials are not removed, since the client signs in with them. Nor are the headers that the frontend
-			// sets itself, since it replaces the client's values anyway.
+			// The client's copies of the sign-in service's headers are removed, with two exceptions. Credentials stay,
+			// since the client signs in with them. Headers that the frontend sets itself are replaced anyway.
 			kept := func(name string) bool {
 				is := func(own string) bool { return strings.EqualFold(name, own) }
 				return isCredential(name) || is(c.ClientAddressHeader) || is(c.RequestIDHeader) || is(c.HostHeader)
@@ -112,7 +112,8 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 			if err != nil {
 				return nil, fmt.Errorf("filter %q: %w", f.Name, err)
 			}
-			if !f.Attached { // an attached filter applies only to the rules that name it, but t.identity to all
+			// t.identity affects all requests, but an attached filter only the rules that name it.
+			if !f.Attached {
 				t.identity.Merge(remove)
 			}
 			e.signIn = &forwardAuth{ForwardAuth: a, pool: pools[a.Pool], userHeader: route.IdentityHeaders(a.Headers).UserHeader()}
@@ -158,8 +159,8 @@ func (f *frontend) newFilters(c *FrontendConfig, pools map[string]*Pool, was *fi
 
 const allFilters = ^uint64(0)
 
-// where returns the set of the entries for which is returns true. t may be nil. The constructor of a filter calls where
-// to find its own entries, so that this file need not know every kind of filter.
+// where returns the bit set of the entries that satisfy the predicate is. t may be nil. Each filter's constructor calls
+// where to find its own entries, so that this file need not know every kind of filter.
 func (t *filterTable) where(is func(*route.Filter) bool) (set uint64) {
 	for i := 0; t != nil && i < len(t.entries); i++ {
 		if is(t.entries[i].Filter) {

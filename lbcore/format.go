@@ -10,8 +10,8 @@ import (
 type format struct {
 	parts             logformat.Format
 	headers           []headerPlaceholder
-	local, tls        bool // whether the format shows the address that the client connected to, and TLS details
-	user, certificate bool // whether the format shows the client's user name, and its certificate
+	local, tls        bool // whether the format shows the local address, and whether it shows TLS details
+	user, certificate bool // whether it shows the client's user name, and whether it shows the certificate
 }
 
 type headerPlaceholder struct {

@@ -64,12 +64,12 @@ func signInFields(lines [][2]string) (all []signInField) {
 // sets reports whether name is one of the headers that this service sets, in any spelling that an app treats as equal.
 func (a *forwardAuth) sets(name []byte) bool { return route.IdentityHeaders(a.Headers).Contains(name) }
 
-// maxSignInSilence is how long a backend of the service may take before another one is asked, too.
+// maxSignInSilence is the longest wait for a backend of the sign-in service before a second backend is asked as well.
 const maxSignInSilence = time.Second
 
 var errNoDecision = errors.New("no backend of the sign-in service has decided")
 
-// newSubrequest makes a GET with these headers.
+// newSubrequest builds the GET request to the sign-in service, with the given headers.
 func (a *forwardAuth) newSubrequest(host string, header textproto.MIMEHeader) *subrequest {
 	message := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: %s\r\n", a.Path, cmp.Or(a.Host, host, "localhost"))
 	for _, line := range headerLines(header, slices.Sorted(maps.Keys(header))...) {

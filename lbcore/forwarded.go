@@ -18,8 +18,10 @@ const (
 
 // Bounds of FrontendConfig.
 const (
-	MaxTrusted = 100 // trusted networks that every version accepts; this version accepts [route.MaxNetworks]
-	MaxVia     = 64  // bytes
+	// MaxTrusted is the number of networks in Trusted that every version of this package accepts. This version accepts
+	// up to [route.MaxNetworks].
+	MaxTrusted = 100
+	MaxVia     = 64 // bytes
 )
 
 var (
@@ -73,7 +75,7 @@ func appendHop(dst []byte, client netip.Addr, proto []byte) []byte {
 	return append(append(dst, ";proto="...), proto...)
 }
 
-// checkForwarded reports headers and networks that are not valid.
+// checkForwarded validates Forwarded, Via and Trusted, and fills in the default of Forwarded.
 func (c *FrontendConfig) checkForwarded(bad func(string, ...any)) {
 	switch c.Forwarded {
 	case "":
@@ -95,10 +97,12 @@ func (c *FrontendConfig) checkForwarded(bad func(string, ...any)) {
 	}
 }
 
-// source returns the client's address: that of peer, unless peer is trusted and names another one in X-Forwarded-For
-// (or in Forwarded, if backends get only that field). The last address in the field counts, since each proxy appends
-// the one that it was called from. If that one is trusted too, the address before it counts, and so on. An unreadable
-// address ends the search. With a TrustedHeader, only the last address in that field counts.
+// source returns the client's address. That is peer, unless peer is a trusted proxy that names its client in
+// X-Forwarded-For. If backends get only Forwarded, that header is read instead.
+//
+// Each proxy appends the address of its own client, so source reads the list backwards, up to the first address that is
+// not trusted. At an unreadable address, it stops and returns the last one that it could read. With a TrustedHeader, it
+// reads only the last address of that header.
 func (t *forwardedHeaders) source(peer netip.Addr, f route.Fields) netip.Addr {
 	if !t.trusts(peer) {
 		return peer
@@ -174,9 +178,9 @@ var (
 	forwardedProto = []byte("x-forwarded-proto")
 )
 
-// scheme returns protoHTTP or protoHTTPS, as a trusted proxy names it in f, or nil if it names neither. If both
-// X-Forwarded-Proto and Forwarded name a scheme, X-Forwarded-Proto wins, unless backends get only Forwarded. source
-// makes the same choice for the address.
+// scheme returns the scheme that a trusted proxy names in the headers f: protoHTTP, protoHTTPS or nil. If both
+// X-Forwarded-Proto and Forwarded name a scheme, X-Forwarded-Proto wins, unless backends get only Forwarded. The method
+// source prefers the same header for the address.
 func (t *forwardedHeaders) scheme(f route.Fields) []byte {
 	first, second := schemeInXForwarded(f), t.schemeInForwarded(f)
 	onlyStandard := t.standard && !t.xForwarded

@@ -72,10 +72,10 @@ type frontendSlot struct {
 	full                                                                         atomic.Uint64
 	refused                                                                      [refusals]atomic.Uint64
 
-	_ [64]byte // keeps the next slot, of another core, out of the cache line
+	_ [64]byte // padding, so that the slots of two loops never share a cache line
 }
 
-// newFrontend makes a frontend. room makes the loops accept its connections again.
+// newFrontend makes a frontend. The frontend calls room when the loops may accept its connections again.
 func newFrontend(name string, slots int, room func(*frontend)) *frontend {
 	f := &frontend{name: name, slots: make([]frontendSlot, slots), conns: limit.NewConns()}
 	f.onRoom = func() { room(f) }
@@ -183,7 +183,7 @@ type listenerConfig struct {
 	loop     int
 	frontend *frontend
 
-	serverFirst bool // the server may send first
+	serverFirst bool // the client may wait for the server to send first, so accepting must not be deferred
 }
 
 // Mode is the protocol of a frontend.
@@ -195,8 +195,8 @@ const (
 	ModeTCP  Mode = "tcp"  // each client connection gets its own backend connection; bytes pass both ways
 )
 
-// SNIRoute sends connections to a pool by the server name in their TLS ClientHello. TLS is not terminated: the
-// greeting is passed on with all the rest.
+// SNIRoute sends connections to a pool by the server name in their TLS ClientHello. TLS is not terminated: the backend
+// gets all bytes, including the ClientHello.
 type SNIRoute struct {
 	// Names are host names. In one that begins with "*.", the star stands for one label; "**." stands for one
 	// or more.
@@ -274,7 +274,7 @@ func newView(name string, cfg FrontendConfig, pools map[string]*Pool) *frontendV
 		},
 	}
 	v.responseEdits, _ = http1.NewFields(cfg.ResponseHeaders) // withDefaults has validated the headers
-	v.compress, _ = cfg.Compression.rule()                    // and the compression
+	v.compress, _ = cfg.Compression.rule()                    // withDefaults has validated this, too
 	if line := cfg.AccessLog.Line; line != "" {
 		v.logLine, _ = newFormat(line, logformat.InLog) // withDefaults has validated the format
 	}
@@ -297,7 +297,8 @@ func (c *FrontendConfig) maxBodyLimit() int64 {
 	return maximum
 }
 
-// routes returns the views by server name, or nil if there are no routes.
+// routes returns a map from each server name in cfg.SNI to a copy of v that uses that name's pool. PlainPool gets such
+// a copy, too. routes returns nil if neither is configured.
 func (v *frontendView) routes(pools map[string]*Pool) map[string]*frontendView {
 	if !v.cfg.readsHello() {
 		return nil
@@ -348,8 +349,8 @@ func (v *frontendView) expectsProxyHeader(peer netip.Addr) bool {
 type rateMeter struct {
 	lag     time.Duration // the debt; the proxy gives up on the client when lag exceeds Timeouts.Client
 	since   time.Duration // when advance was called last
-	moved   int           // the bytes sent or received since that call
-	waiting bool          // the proxy has been waiting for the client since that call
+	moved   int           // the bytes sent or received since the last advance
+	waiting bool          // the proxy has been waiting for the client since the last advance
 }
 
 // advance brings lag up to date. waiting says whether the proxy waits for the client from now on. rate is

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// maglevSize is the number of entries in a table, and must be prime. Each host's share is exact to within one entry,
-// which is 1% for up to about 600 hosts.
+// maglevSize is the number of entries in a table, and must be prime. A host's share of the entries is off by at most
+// one. With up to about 600 hosts, that error is at most 1% of the share.
 const maglevSize = 65537
 
 // maglev is a table that maps each key to a host (Eisenbud et al., "Maglev", NSDI 2016, 3.4), in proportion to the
@@ -28,9 +28,9 @@ type hashHost struct {
 	seats []seat
 }
 
-// seat is a backend's claim to some of its host's keys. A backend that is down or draining keeps its seat, and its keys
-// go to their second choice (see Hash.Pick). Without the seat, the host would lose weight and therefore keys, among
-// them keys of its backends that still serve.
+// seat is a backend's share of the keys that map to its host. A backend that is down or draining keeps its seat, and
+// only the keys of that seat move to other backends (see hashPolicy.Pick). Removing the seat would lower the host's
+// weight, which would also move keys of the host's healthy backends.
 type seat struct {
 	b      *Backend
 	id     uint64  // a hash of the backend's ID
@@ -38,12 +38,14 @@ type seat struct {
 	takes  float64 // the fraction of the seat's keys that b serves: 0 if down or draining, below 1 in slow start
 }
 
-// hashName returns the name under which the hash knows the backend's host.
+// hashName returns the name by which the table identifies the backend's host: its IP address, or the backend's ID if it
+// is a Unix socket.
 func (b *Backend) hashName() string {
 	if b.socket != "" {
 		return b.id
 	}
-	return b.addr.Addr().Unmap().WithZone("").String() // a zone names an interface, and these names differ between balancers
+	// The IPv6 zone is left out, since it names an interface, and those names differ between balancers.
+	return b.addr.Addr().Unmap().WithZone("").String()
 }
 
 // newMaglev makes the table for the backends in list. out has the backends that would be in list if they were up and
@@ -103,8 +105,9 @@ func (t *maglev) fill() {
 	}
 }
 
-// weigh returns the host's weight. If all its backends are in slow start, the host's weight is reduced instead of
-// theirs: weigh scales up the takes of the seats until the largest is 1, and scales the weight down by the same factor.
+// weigh returns the host's weight: the sum of the weights of its seats. If none of the host's backends serves all its
+// keys yet (slow start), weigh reduces the host's weight instead of the backends' fractions. It scales each seat.takes
+// up until the largest is 1, and scales the weight down by the same factor.
 func (h *hashHost) weigh() int {
 	var sum, most float64
 	for _, s := range h.seats {
@@ -140,7 +143,7 @@ func (t *maglev) lookup(key uint64) *Backend {
 	return best.b
 }
 
-// fraction hashes a key to a number above 0 and up to 1.
+// fraction hashes a key to a number in the interval (0, 1].
 func fraction(key uint64) float64 { return float64(int64(mix(key)>>11)+1) / (1 << 53) }
 
 // rendezvous is weighted rendezvous hashing. It needs no table, but looks at each backend.

@@ -19,12 +19,12 @@ import (
 // another backend. Steps that cannot be undone wait until the backend is down: moving a sticky client, ending a
 // session, or choosing another writer (the one backend, such as a primary database, that takes the writes).
 //
-// Only the timeouts of checks count towards fall; those of requests do not. Checks run one after another, so a silent
-// backend goes down after fall timeouts, however many requests are waiting for it.
+// Timeouts of checks count towards fall, the number of failures that take a backend down. Timeouts of requests do not.
+// So a silent backend goes down after the same time, however many requests are waiting for it.
 //
-// A backend that refuses a request's connection is suspect too, since its app may be restarting. It is checked often, so
-// that it is used as soon as it is back. It goes down only after the time that fall regular checks would take, or
-// later if no other backend could have its clients: see outage and stake.
+// A backend that refuses a request's connection is suspect too, since its app may be restarting. It is checked often,
+// so that it is used as soon as it is back. It goes down only after the time that regular checks would need to take it
+// down. It gets longer if no other backend could serve its clients: see outage and stake.
 //
 //	new ──1 pass──► up ◄──1 pass─── suspect
 //	                │ ───silence──►   │
@@ -37,7 +37,7 @@ type health struct {
 	up         bool
 	suspect    bool // can be true only while up is true
 	wasUp      bool // the backend has been up before, so it needs rise passes to come back, not just one
-	streak     int  // passes in a row while down, failures while up
+	streak     int  // consecutive passed checks while down, or consecutive failed checks while up
 
 	passTook time.Duration // the duration of the last check that passed
 	outage   outage
@@ -47,7 +47,7 @@ type health struct {
 type evidence uint8
 
 const (
-	passed   evidence = iota // a check has got a good answer
+	passed   evidence = iota // a check has succeeded
 	refused                  // a check has got a refusal, or a bad answer
 	timedOut                 // a check has got no answer in its time
 	late                     // an answer is overdue, and may still come
@@ -105,7 +105,8 @@ func (h *health) observe(e evidence) (changed bool) {
 	return true
 }
 
-// advance ends the backend's time to restart if that has run out. Call it before observing the result of a check.
+// advance ends the grace period of a restarting backend once outage.restartBy has passed, so that the next failure
+// takes the backend down. Call it before observing the result of a check.
 func (h *health) advance(now time.Duration) {
 	if h.outage.restarting && now >= h.outage.restartBy {
 		h.condemn()
@@ -126,11 +127,11 @@ func (h *health) needed() int {
 	return 1
 }
 
-// minCheckLate outlasts one lost SYN, which TCP sends again after a second.
+// minCheckLate is the lowest age at which a check is late. It allows for one lost SYN, which TCP resends after 1 s.
 const minCheckLate = 1200 * time.Millisecond
 
-// checkLateAfter returns the age at which a check is late. That age grows with the duration of the last good check, so
-// that a backend whose checks are always slow does not become suspect.
+// checkLateAfter returns the age at which a check is late. That age grows with the duration of the last passed check,
+// so that a backend whose checks are always slow does not become suspect.
 func (h *health) checkLateAfter() time.Duration { return max(minCheckLate, 3*h.passTook) }
 
 // interval returns the time from this check to the next.
@@ -146,8 +147,8 @@ func (h *health) interval(c *CheckConfig) time.Duration {
 	return c.Interval
 }
 
-// resetFailures forgets failed checks that were not the backend's fault. A backend that is up then goes down only after
-// fall new failures. A backend that is down counts as new, so one pass brings it up.
+// resetFailures forgets failed checks that were not the backend's fault. For a backend that is up, the count of
+// failures starts again at 0. A backend that is down counts as new, so one pass brings it up.
 func (h *health) resetFailures() {
 	h.streak = 0
 	if !h.up {
@@ -160,16 +161,17 @@ const (
 	restartInterval = 100 * time.Millisecond
 	// maxRestartTime bounds how long these frequent checks go on, and how long a request waits for a restart.
 	maxRestartTime = 10 * time.Second
-	// probation is how long an app must keep its port open before a good check counts, if it has closed the port twice
-	// in one outage.
+	// probation applies to an app that has closed its port twice in one outage. A passed check counts only once the
+	// port has stayed open for this long.
 	probation = time.Second
-	// lastHopeTime is the longest that HAProxy's default checks need to take a backend down. The last usable backend of
-	// a pool (see lastHope) gets twice the usual time to restart, up to lastHopeTime.
+	// The last usable backend of a pool (see lastHope) gets twice the usual time to restart, but the doubling stops at
+	// lastHopeTime. That is the longest that HAProxy's default checks need to take a backend down.
 	lastHopeTime = 6 * time.Second
 )
 
-// An outage begins when a backend refuses a connection. An open port does not end it, since an app may bind its port and
-// crash, again and again. It ends when the app answers, or has refused nothing for a while. Times are on the checker's clock.
+// An outage is a period in which a backend refuses connections. An open port does not end it, since an app may bind its
+// port and crash, again and again. It ends when the app answers, or has refused no connection for maxRestartTime. Times
+// are on the checker's clock.
 type outage struct {
 	begun       bool
 	first, last time.Duration // the times of the first and the last refusal
@@ -187,8 +189,9 @@ func (o outage) lasts(now time.Duration, received uint64) bool {
 	return o.restarting || o.begun && received == o.received && now-o.last <= maxRestartTime
 }
 
-// onProbation reports whether a good check must be ignored for now. That is so if the app is restarting again in the
-// same outage, refused a connection less than probation ago, and has answered no request since.
+// onProbation reports whether a passed check must be ignored because the app may crash again. It applies when the app
+// restarts more than once in one outage. It ends when the app answers a request, or when the time probation has passed
+// since its last refusal.
 func (o outage) onProbation(now time.Duration, received uint64) bool {
 	return o.restarting && o.relapsed && received == o.received && now-o.last < probation
 }
@@ -208,7 +211,7 @@ const (
 	othersServe  stake = iota
 	lastHope           // its clients get only errors, since all other backends are down or suspect
 	newWriter          // its clients' sessions move to a backup, or are closed
-	urgentBackup       // like newWriter, but new sessions fail until a backup takes over, as their retries end too soon
+	urgentBackup       // like newWriter, and new sessions run out of retries before a backup takes over
 )
 
 func (v *poolView) stakeIn(b *Backend) stake {
@@ -262,26 +265,27 @@ func (h *health) beginRestart(now, lastCheck time.Duration, c *CheckConfig, s st
 	return true
 }
 
-// In a LAN a connection takes less than a millisecond, and sent bytes are acknowledged within 40 ms, the longest delay
-// that Linux allows itself. A distant backend gets more time, by its round trip.
+// These delays suit a LAN. There, connecting takes less than a millisecond, and sent bytes are acknowledged within
+// 40 ms (Linux's delayed ACK). A distant backend gets more time, depending on its round-trip time.
 const (
-	// hedgeAfter is when a connection attempt is late. A second one then begins, to another backend.
+	// hedgeAfter is how long a connection attempt may take before a second one begins, to another backend.
 	hedgeAfter = 50 * time.Millisecond
 	// maxHedgeAfter bounds the delay of that second attempt. After a second, TCP itself sends the SYN again.
 	maxHedgeAfter = time.Second
 	// maxGuessedHedgeAfter bounds the delay while the backend's round trip is only a guess. It is enough for a backend
 	// on another continent.
 	maxGuessedHedgeAfter = 400 * time.Millisecond
-	// unackedAfter is when the acknowledgement of a request is late.
+	// unackedAfter is how long a request may stay unacknowledged by TCP before that counts as late.
 	unackedAfter = 60 * time.Millisecond
-	// repeatAfter is when an unacknowledged request moves from a silent backend to another one. TCP has retransmitted
-	// the request by then, so one lost packet does not make it run twice.
+	// repeatAfter is how long an unacknowledged request waits for a silent backend before it moves to another one. TCP
+	// has retransmitted the request by then, so one lost packet does not make it run twice.
 	repeatAfter = 250 * time.Millisecond
-	// stuckAfter is when an unacknowledged request moves away from a backend that still answers on other connections.
+	// stuckAfter replaces repeatAfter if the backend still answers on other connections.
 	stuckAfter = time.Second
 )
 
-// hedgeDelayFor returns when a connection attempt is late, if a handshake takes at most this long.
+// hedgeDelayFor returns how long to wait for a connection to a backend before also trying another backend. handshake is
+// an upper bound of the time that a TCP handshake with the first backend takes.
 func hedgeDelayFor(handshake time.Duration) time.Duration {
 	return min(max(3*handshake, hedgeAfter), maxHedgeAfter)
 }

@@ -14,14 +14,14 @@ const (
 	// h2MaxOut is how many bytes may wait for a client before we stop reading from it. So a client that does not
 	// take our responses cannot ask for more.
 	h2MaxOut = h2.MaxOut
-	// goAwayTimeout is how long a client may still open streams after our GOAWAY, if it does not answer. The time
-	// starts again as long as the GOAWAY may still be queued behind other bytes.
+	// goAwayTimeout is how long a client may go on opening streams after our first GOAWAY, unless it answers sooner.
+	// The timeout restarts while that GOAWAY may still be queued behind other bytes.
 	goAwayTimeout = time.Second
 	// windowUpdatesFrom is the number of body bytes after which a client can be expected to send WINDOW_UPDATE frames.
 	// It is half of the usual smallest window.
 	windowUpdatesFrom = 32 << 10
-	// resetAfter is how long after an early response the rest of its stream is reset (RFC 9113, 8.1). If the
-	// reset comes together with the response, curl 7.88 reports an error instead of the response.
+	// If a response ends before its request does, the stream is reset (RFC 9113, 8.1). resetAfter delays that reset: if
+	// it comes together with the response, curl 7.88 reports an error instead of the response.
 	resetAfter = 50 * time.Millisecond
 )
 
@@ -30,27 +30,27 @@ const (
 type h2session struct {
 	c          *client
 	conn       *h2.Conn
-	in         []byte // received but not yet used: part of a frame
+	in         []byte // the received bytes that are not parsed yet, such as an incomplete frame
 	streams    map[*client]struct{}
 	ready      []*client // streams that have more to do
 	pumping    bool
 	queued     bool // the loop has been asked to call pump again
-	unparsed   bool // in has bytes that have not been parsed yet
-	readClosed bool // nothing more is read
+	unparsed   bool // h.in has bytes from before startHTTP2, which the next read must parse
+	readClosed bool // the session has stopped reading from the client
 
-	lastWrite time.Duration // when the client last received bytes, or had received everything
+	lastWrite time.Duration // when bytes were last written to the client, or acknowledged by it
 	delivery  delivery      // how far the written bytes have been delivered; each write resets it
 	idle      time.Duration // when the last stream ended, or else when the session began
-	partial   time.Duration // since when a header block or a non-DATA frame is incomplete; 0 if nothing is
+	partial   time.Duration // when an incomplete header block or non-DATA frame began; 0 if there is none
 	goAwayAt  time.Duration // when the client was asked to leave (GOAWAY); 0 if it was not
 	finalAt   time.Duration // when finishGoAway is due, after which new streams are refused; 0 if it is not pending
-	counted   h2.Stats      // the part of conn's Stats that the frontend's counters include
+	counted   h2.Stats      // conn.Stats as last added to the frontend's counters
 
 	// longestTimeout is the longest client timeout that a filter has given a stream since the connection was last idle.
 	// It still applies after that stream has ended, since the last bytes of the stream may still be on their way.
 	longestTimeout time.Duration
 
-	late   int // streams to reset at lateAt, because their response ended before the request did
+	late   int // how many streams to reset at lateAt, because their responses ended before their requests
 	lateAt time.Duration
 }
 
@@ -95,7 +95,7 @@ func (n *frontendSlot) http2Of(via *transport) *http2Counts {
 	return &n.http2
 }
 
-// h2cStart is enough of the preface (RFC 9113, 3.4) to tell it from everything else.
+// h2cStart is the start of the HTTP/2 preface (RFC 9113, 3.4), long enough to tell it from any other request.
 var h2cStart = []byte("PRI * HTTP/2.0")
 
 // detectH2C switches the connection to HTTP/2 if buf, the first bytes of a plain connection, begins with the HTTP/2
@@ -143,7 +143,7 @@ func (h *h2session) pump() bool {
 // midMessage reports whether the bytes received so far end anywhere other than at the end of a request.
 func (h *h2session) midMessage() bool { return len(h.in) > 0 || !h.conn.MessageEnded() }
 
-// read takes what the client has sent, once. It reports whether there may be more.
+// read reads once from the client, and parses the frames. It reports whether there may be more to read.
 func (h *h2session) read() bool {
 	c := h.c
 	if h.readClosed || len(h.conn.Out) >= h2MaxOut {
@@ -300,7 +300,7 @@ func (h *h2session) flush() (room bool) {
 	return room
 }
 
-// pace keeps so little unsent data in the kernel that an urgent response can overtake a download.
+// pace limits the unsent data in the kernel's buffer, so that an urgent response need not wait behind a download.
 func (h *h2session) pace() {
 	c := h.c
 	if c.via.h3 != nil || len(h.conn.Out) == 0 {
@@ -316,11 +316,11 @@ func (h *h2session) wrote() {
 	h.delivery = delivery{}
 }
 
-// pending reports whether something waits for the client.
+// pending reports whether bytes wait to be written to the client.
 func (h *h2session) pending() bool { return len(h.conn.Out) > 0 || h.c.tlsPending() }
 
-// finish closes the connection once the client has everything. First it waits until the client has closed its
-// side, since a reset could destroy bytes that the client has not read yet.
+// finish ends the session once all output has been written. If the client has not closed its side yet, the connection
+// lingers, since closing it could cause a reset that destroys bytes that the client has not read.
 func (h *h2session) finish() bool {
 	c := h.c
 	inOrder := !h.readClosed
@@ -352,7 +352,8 @@ func (h *h2session) goAway() {
 		h.goAwayAt = h.c.w.Now()
 		h.c.count().http2Of(h.c.via).leaves.Add(1)
 		if in := h.c.via.h3; in != nil {
-			in.GoAway() // the bridge ends when the client's QUIC connection does
+			// For HTTP/3, this internal HTTP/2 connection ends when the QUIC connection does.
+			in.GoAway()
 			return
 		}
 		h.finalAt = h.goAwayAt + goAwayTimeout
@@ -421,7 +422,7 @@ func (h *h2session) arm() {
 	h.c.w.Wheel.Set(&h.c.timer, h.c, at)
 }
 
-// expired is called when the client took too long.
+// expired handles the connection's timer: it acts on whichever of the deadlines from arm has passed.
 func (h *h2session) expired() {
 	c, t, now := h.c, h.c.timeouts(), h.c.w.Now()
 	// Check for a stall first. The resets below add output that the client has had no chance to receive yet.
@@ -453,7 +454,7 @@ func (h *h2session) abortStreams() {
 	}
 }
 
-// end is the part of close that is specific to HTTP/2.
+// end aborts the session's streams and frees its buffers. It leaves the socket open.
 func (h *h2session) end() {
 	c := h.c
 	if c.via.h2 == nil {
@@ -485,8 +486,8 @@ func (h *h2session) count() {
 	h.counted = now
 }
 
-// h2stream carries the bytes of a client that is a stream of an HTTP/2 connection. It is a transport without a
-// socket of its own. The client's fd is that of the connection, because of its addresses.
+// h2stream is the transport of a client that is one stream of an HTTP/2 connection. A stream has no socket of its own.
+// Its client.fd is the connection's socket, so that the addresses can be looked up.
 type h2stream struct {
 	h *h2session
 	s *h2.Stream
@@ -569,9 +570,9 @@ func (c *client) writeStream(buf []byte) int {
 	return n
 }
 
-// readLimit returns how much to read from the backend for this stream: a little more than the stream can send now. The
-// excess stays unsent, which makes the exchange wait for the client. That wait may be long, so the excess is kept small
-// enough for a small buffer.
+// readLimit returns how many bytes to read from the backend for this stream: a little more than the stream can send
+// now. The excess stays pending, which makes the exchange wait for the client. It must fit into a small buffer, since
+// that wait may be long.
 func (t *h2stream) readLimit() int { return t.s.Available() + smallBuffer/2 }
 
 // starvedByOthers reports whether the stream makes no progress only because other streams use the connection: since the
@@ -585,7 +586,7 @@ func (t *h2stream) starvedByOthers(timeout time.Duration, minRate int) bool {
 	return waits && sent > uint64(max(0, minRate))*uint64(timeout/time.Second)
 }
 
-// end is the part of close that is specific to a stream.
+// end closes the stream of the client c, and removes it from its session. client.close calls it.
 func (t *h2stream) end(c *client) {
 	if t.s == h2.Gone {
 		return

@@ -28,11 +28,11 @@ var errNoHTTP2 = errors.New("does not speak HTTP/2")
 type h2UpstreamConn struct {
 	u                   *upstream // the connection
 	conn                *h2.Conn
-	in                  []byte // received but not yet used: part of a frame
+	in                  []byte // the received bytes that are not parsed yet, such as an incomplete frame
 	streams             map[*upstream]struct{}
 	pumping             bool
 	queued              bool
-	retired             bool // takes no more streams
+	retired             bool // no new streams may be opened on the connection
 	upstreamWriteClosed bool // the backend reads no more, but responses may still come
 	errno               syscall.Errno
 	dead                bool      // the connection has ended with errno
@@ -45,7 +45,7 @@ type h2UpstreamStream struct {
 	s    *h2.Stream
 }
 
-// startHTTP2 turns a new connection into one with streams. Its exchange gets the first stream.
+// startHTTP2 starts HTTP/2 on a new backend connection. The exchange that opened the connection gets its first stream.
 func (u *upstream) startHTTP2() {
 	x := u.x
 	t := &h2UpstreamConn{u: u, streams: make(map[*upstream]struct{})}
@@ -130,7 +130,7 @@ func (t *h2UpstreamConn) wake() {
 	t.u.w.Again(t.u.token)
 }
 
-// read takes what the backend has sent, once. It reports whether there may be more.
+// read reads once from the backend, and parses the frames. It reports whether there may be more to read.
 func (t *h2UpstreamConn) read() bool {
 	u := t.u
 	if t.dead || !u.readable || len(t.conn.Out) >= h2MaxOut {
@@ -223,7 +223,8 @@ func (t *h2UpstreamConn) flush() (more bool) {
 	return more
 }
 
-// stopWritingUpstream is exchange.stopWritingUpstream for all streams: their responses may have come already, so go on reading.
+// stopWritingUpstream stops all writing after a write to the backend has failed. Reading goes on, since the backend may
+// have sent responses already.
 func (t *h2UpstreamConn) stopWritingUpstream() {
 	t.upstreamWriteClosed, t.retired = true, true
 	t.u.readable = true
@@ -259,7 +260,7 @@ func (t *h2UpstreamConn) remove() {
 	conns.h2 = slices.DeleteFunc(conns.h2, func(o *h2UpstreamConn) bool { return o == t })
 }
 
-// end is the part of close that is specific to HTTP/2.
+// end takes the connection out of use and frees its buffers. It is called when the upstream closes.
 func (t *h2UpstreamConn) end() {
 	t.remove()
 	t.dead = true
@@ -300,7 +301,7 @@ func (u *upstream) resetCode() http2.ErrCode {
 	return u.stream.s.Code()
 }
 
-// whyEnded says why the stream has ended early, or returns "" if only its connection has.
+// whyEnded explains why the stream has ended early. It returns "" if all that is known is that the connection ended.
 func (c *h2UpstreamStream) whyEnded() string {
 	reset, refused := c.s.Reset()
 	switch t := c.conn; {
@@ -341,7 +342,8 @@ func (u *upstream) writeStream(buf []byte) (n int, ok bool) {
 		return 0, false
 	}
 	c.conn.conn.Out = u.w.growOut(c.conn.conn.Out, len(buf))
-	u.x.toBackend.passEnd(c.s) // repeated on each write, since a retry has a new stream
+	// Pass the trailers on with every write, not just once, since a retry has a new stream.
+	u.x.toBackend.passEnd(c.s)
 	n, ok = c.s.Write(buf)
 	if n < len(buf) {
 		u.writable = false
@@ -353,7 +355,7 @@ func (u *upstream) writeStream(buf []byte) (n int, ok bool) {
 	return n, ok
 }
 
-// end is the part of close that is specific to a stream.
+// end closes the stream of the upstream u. If it was the last stream, the connection's idle timeout starts.
 func (c *h2UpstreamStream) end(u *upstream) {
 	t := c.conn
 	delete(t.streams, u)

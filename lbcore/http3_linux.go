@@ -54,7 +54,8 @@ func (e *engine) newHTTP3s(set []FrontendConfig, of map[string]*frontend) (http3
 	return all, nil
 }
 
-// dropHTTP3s closes the servers in all that are not in use. The descriptors still belong to the caller of SetFrontends.
+// dropHTTP3s undoes newHTTP3s: it closes the given servers, except for those in e.http3. It leaves the descriptors of
+// the configuration open, since they still belong to the caller of SetFrontends.
 func (e *engine) dropHTTP3s(all http3Servers) {
 	for fd, s := range all {
 		if e.http3[fd] != s {
@@ -63,8 +64,8 @@ func (e *engine) dropHTTP3s(all http3Servers) {
 	}
 }
 
-// useHTTP3s replaces e.http3 by all, and gives each server its frontend. Old servers that are not in all ask their
-// clients to leave.
+// useHTTP3s makes the given servers the current ones, and gives each its frontend. Servers that are no longer needed
+// ask their clients to leave.
 func (e *engine) useHTTP3s(all http3Servers, set []FrontendConfig, of map[string]*frontend) {
 	for _, c := range set {
 		if c.HTTP3 != nil {
@@ -89,7 +90,8 @@ func (e *engine) closeHTTP3s() {
 	e.http3 = nil
 }
 
-// closeHTTP3Clients closes the connections to these addresses, also those of servers that have retired.
+// closeHTTP3Clients closes the HTTP/3 connections to these local addresses, even if their server has been removed from
+// the configuration.
 func (e *engine) closeHTTP3Clients(addrs []netip.Addr) {
 	if len(addrs) == 0 {
 		return

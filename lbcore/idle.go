@@ -8,8 +8,9 @@ import "net/netip"
 // kept for this client alone. A server may close such a connection at any time. Only browsers are reported: a browser
 // sends a request again if the connection closes just as it is sent, whereas many other clients fail the request.
 //
-// A report can be out of date when it arrives. But as long as Next is the next sequence number that the client would send,
-// the client has sent nothing since. So another host can prove that it ends the connection without losing a request.
+// A report can be out of date when it arrives. Next detects that: if the client's next TCP sequence number still equals
+// Next, the client has sent nothing since the report. Another host can then end the connection without losing a
+// request.
 type IdleChange struct {
 	Client, Server netip.AddrPort // the addresses in the packets, not those in a PROXY header
 	Idle           bool

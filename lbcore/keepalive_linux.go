@@ -7,9 +7,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
-// drainKeepalive lets a drain end soon even if clients have vanished without closing their connections. Outside a
-// drain, a connection has the keepalive of its listener, since drainKeepalive would cut off a client that is briefly
-// offline.
+// drainKeepalive is a short TCP keepalive, so that clients that have vanished do not hold up a drain. It would also cut
+// off a client that is briefly offline, so a connection normally has the keepalive of its listener.
 var drainKeepalive = loop.Keepalive{Idle: 15, Interval: 5, Probes: 4}
 
 // pingKeepalive is the keepalive that Proxy.PingClients sets.
@@ -63,16 +62,17 @@ func (c *client) adjustKeepalive() {
 		// the connection early.
 		usual.Probes = min(usual.Probes+loop.UnansweredProbes(int(c.fd)), loop.MaxProbes)
 	}
-	if wanted := kind.keepalive(usual); wanted != present { // setting it again would use up a probe
+	// Set the keepalive only if it differs, since setting it uses up a probe.
+	if wanted := kind.keepalive(usual); wanted != present {
 		wanted.Set(int(c.fd))
 	}
 }
 
 // probeTime is how long each kind of probing lasts.
 var probeTime = [...]time.Duration{
-	drainProbes: 45 * time.Second, // enough to end a dead connection
-	// Pings stop soon, since a later ping could be sent during another outage. After that outage, the client's answer
-	// could reach a host that does not know the connection and resets it.
+	drainProbes: 45 * time.Second, // long enough for drainKeepalive to end a dead connection
+	// Pings stop soon, because a later ping could fall into the next network outage. The client's answer could then
+	// arrive after that outage at a different host, which would reset the connection as unknown.
 	pings: 3 * time.Second,
 }
 

@@ -49,8 +49,8 @@ func (t *filterTable) newKeyLimits(c *FrontendConfig, was *filterTable) {
 }
 
 // digest returns the hash that stands for a key's value in the tables and in messages between processes. Spellings that
-// apps take for the same key have the same digest. ok is false if the value is empty. The first result is scratch,
-// possibly grown, for the next call.
+// apps treat as the same key have the same digest. ok is false if the value is empty. The first result is the scratch
+// buffer, which may have grown; pass it to the next call.
 func (l *keyLimit) digest(scratch, value []byte) (_ []byte, k limit.Key, ok bool) {
 	scratch = append(scratch[:0], l.salt[:]...)
 	switch {

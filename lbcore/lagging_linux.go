@@ -10,9 +10,10 @@ import (
 // catchUpInterval is how often a loop looks for clients that have caught up. It must poll, since no event reports that.
 const catchUpInterval = time.Second
 
-// lagging holds one loop's relays whose clients read more slowly than the backend sends, and whose responses may be
-// live streams or have got no spool (see readAhead.spool). These relays may keep more unsent data in the client's
-// socket instead. They share the memory that budget.Budget.LagRoom allows.
+// lagging tracks the relays of one loop whose clients read more slowly than the backend sends. Such a relay may keep
+// more unsent data in the client's socket, within the memory that budget.Budget.LagRoom allows. Only two kinds of
+// response get that: possible live streams, and those that got no extra buffer in the backend's socket (see
+// readAhead.spool).
 type lagging struct {
 	w       *worker
 	clients map[*readAhead]int // the descriptor of each relay's client

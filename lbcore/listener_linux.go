@@ -20,7 +20,8 @@ const (
 	// acceptPause is how long a loop waits after it ran out of descriptors or kernel memory, so that connections can
 	// close.
 	acceptPause = 100 * time.Millisecond
-	// fullPause is how often a loop checks whether all loops together have room again.
+	// fullPause is how often a loop tries to accept again while the proxy is at its total limit of connections or
+	// memory.
 	fullPause = 10 * time.Millisecond
 )
 
@@ -29,7 +30,7 @@ type listener struct {
 	w     *worker
 	f     *frontend
 	fd    int
-	via   *transport // shared by plain connections
+	via   *transport // the transport that all new connections of this listener start with
 	token loop.Token
 	full  bool // paused, since the frontend has reached FrontendConfig.MaxConn
 
@@ -77,8 +78,8 @@ func (e *engine) newListener(c listenerConfig) (*listener, error) {
 // deferSeconds is about how long the kernel delays the accept of a connection whose client has sent nothing.
 const deferSeconds = 5
 
-// deferAccept makes the kernel hold a connection back until its client has sent something, or for deferSeconds.
-// This is not for protocols in which the server speaks first.
+// deferAccept makes the kernel delay the accept of a connection until the client has sent something, or deferSeconds
+// have passed. If serverFirst is true it turns the delay off, since such clients wait for the server to speak.
 func deferAccept(fd int, serverFirst bool) {
 	seconds := deferSeconds
 	if serverFirst {
@@ -113,8 +114,8 @@ func (l *listener) serve(f *frontend) {
 	}
 }
 
-// close accepts the queued connections, which would be reset otherwise. Then it closes the socket. If accepting
-// was stopped, another process has the same socket and serves its queue.
+// close closes the socket. It first accepts the queued connections, which the kernel would otherwise reset. It skips
+// that after Proxy.StopAccepting, since another process then shares the socket and serves its queue.
 func (l *listener) close() {
 	if l.token == 0 {
 		return
@@ -222,14 +223,14 @@ func (w *worker) listen() {
 // Expired implements loop.Expirer: the pause of accepting is over.
 func (w *worker) Expired() { w.resumeAccepting() }
 
-// Each loop checks the others every watchdogInterval, by reading their counts of rounds. A loop whose count has not
-// changed since the last check is woken up. (A loop that is asleep first gets one more interval.) If its count does not
-// change within wakeTime either, the loop counts as stuck.
+// Each loop counts its rounds (iterations), and reads the other loops' counts every watchdogInterval. If a count has
+// not changed, that loop is woken up; a loop that is asleep first gets one more interval. If the count is still the
+// same after wakeTime, the loop counts as stuck.
 const (
 	watchdogInterval = 70 * time.Millisecond
-	// watchdogIdleInterval replaces watchdogInterval for loops that are nearly idle: they have run at most idleRounds
-	// since the last check. It is just below loop.MaxSleep, so that an idle loop wakes up only once for both its own
-	// work and the checks. The 10 ms allow for timers that fire late.
+	// watchdogIdleInterval replaces watchdogInterval if the watched loops are nearly idle, with at most idleRounds
+	// rounds since the last check. It is just below loop.MaxSleep, so that an idle loop needs only one wake-up for both
+	// its own work and the checks. The 10 ms allow for timers that fire late.
 	watchdogIdleInterval = loop.MaxSleep - 10*time.Millisecond
 	idleRounds           = 4
 	wakeTime             = 20 * time.Millisecond
@@ -239,10 +240,10 @@ const (
 	logAfterChecks = 14
 )
 
-// A watchdog lets a loop watch the others. Each loop has its own listening sockets, and the kernel gives each of them a
-// share of the new connections. The new connections of a stuck loop would wait until the process is replaced (in Tandem
-// by the keeper process; see also rule E3 in package election). So the other loops accept them meanwhile. This does no
-// harm if the loop was only slow, since two loops may accept from one socket.
+// A watchdog lets a loop accept the new connections of other loops that are stuck. Each loop has its own listening
+// sockets, and the kernel gives each socket a share of the connections. Without a watchdog, a stuck loop's share would
+// wait until the process is replaced (in Tandem by the keeper process; see also rule E3 in package election). A false
+// alarm does no harm, since two loops may accept from one socket.
 type watchdog struct {
 	w      *worker
 	all    *atomic.Pointer[[]frontendListener]
@@ -329,8 +330,9 @@ func (o *watchdog) check(n *watchedLoop) time.Duration {
 	return watchdogInterval
 }
 
-// acceptFor makes this loop accept on copies of n's listeners in all. It closes its copies of listeners that are no
-// longer in all, so a nil list closes every copy.
+// acceptFor makes this loop accept connections for the stuck loop n, on duplicates of n's listening sockets. The
+// parameter all lists the listeners of every loop. Duplicates of listeners that are not in that list are closed, so a
+// nil list ends the takeover.
 func (o *watchdog) acceptFor(n *watchedLoop, all []frontendListener) {
 	wanted := make(map[*listener]bool)
 	for _, s := range all {

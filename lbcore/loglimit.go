@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// A logLimiter admits one line for each subject in logPeriod, for at most maxLogSubjects at a time.
+// A logLimiter admits one line per subject in each logPeriod. It tracks at most maxLogSubjects subjects at a time, and
+// suppresses the lines of any others.
 const (
 	logPeriod      = time.Minute
 	maxLogSubjects = 20

@@ -12,8 +12,9 @@ type MemoryLimits struct {
 // MemorySnapshot is the last measurement, in bytes. It is zero without Config.Memory.
 type MemorySnapshot struct {
 	Budget int64
-	// Used is the memory of the Go runtime. The kernel's buffers are costly to measure, so they are included only while
-	// the buffers of all the host's sockets together are large enough to make memory low.
+	// Used is the memory of the Go runtime, and at times also the kernel's buffers of the Proxy's connections. Those
+	// buffers are costly to measure, so they are included only while the host's total of socket buffers suggests that
+	// memory may be low.
 	Used    int64
 	Low     bool   // the Proxy is near its budget, or was in the last minute
 	Shed    uint64 // connections that were closed to stay within the budget

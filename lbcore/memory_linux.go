@@ -16,17 +16,18 @@ import (
 )
 
 const (
-	// lowReported is how long the log and the snapshot go on saying that memory is low. So they do not flap, and a
-	// scrape sees it.
+	// lowReported is how long the log and the snapshot still report low memory after it has recovered. The delay keeps
+	// the reports from flapping, and lets a metrics scrape see a short shortage.
 	lowReported = time.Minute
-	// limitsInterval is how often a proxy without connections reads its limits.
+	// limitsInterval is how often the governor calls Config.Memory while the proxy has no connections.
 	limitsInterval = 10 * time.Second
-	// restFactor limits the time spent on sweeps (measurements of all connections) and garbage collections. After each,
-	// the governor waits restFactor times as long as it took before doing the next, unless it must close connections.
+	// restFactor limits the time spent on sweeps (measurements of all connections) and garbage collections. After one
+	// that took the time t, the governor waits restFactor*t before the next. It does not wait if it must close
+	// connections.
 	restFactor = 10
-	// The wait for the next sweep ends early once the estimate has grown by 1/sweepSteps of the budget.
+	// The next sweep comes early if the estimated memory use has grown by 1/sweepSteps of the budget since the last.
 	sweepSteps = 32
-	// assumedBudget is the budget that bounds the spools (see readAhead.spool) if Config.Memory sets none.
+	// assumedBudget stands in for the budget when spools are sized (see readAhead.spool), if Config.Memory sets none.
 	assumedBudget budget.Budget = 1 << 30
 )
 
@@ -60,7 +61,7 @@ func (e *engine) windowGrowth() int64 {
 	return budget.MaxGrowth
 }
 
-// readAheadShare returns how far one transfer may read ahead now.
+// readAheadShare returns how many bytes one transfer may now read ahead of its receiver.
 func (e *engine) readAheadShare() int {
 	if s := e.memory.last.Load(); s != nil {
 		return budget.Budget(s.Budget).Share(s.Used, e.busyRelays.Load())
@@ -85,8 +86,8 @@ func (e *engine) spoolBudget() (b budget.Budget, used int64) {
 	return assumedBudget, 0
 }
 
-// spool returns how large a spool a response may have now (see readAhead.spool). rest is the number of its bytes still
-// to come, and own is the size of the spool that it already has.
+// spool returns how many bytes of extra receive buffer a response may have now (see readAhead.spool). rest is the
+// number of the response's bytes still to come, and own is the extra buffer that it already has.
 func (e *engine) spool(rest int64, own int) int {
 	b, used := e.spoolBudget()
 	return b.Spool(used, e.spooled.Load()-int64(own), rest)
@@ -160,7 +161,7 @@ func (g *governor) step() time.Duration {
 	return b.Interval(used)
 }
 
-// estimate returns an upper bound of the memory in use, without asking the loops.
+// estimate returns the current budget, and an upper bound of the memory in use. It is cheap: it does not ask the loops.
 func (g *governor) estimate() (budget.Budget, int64) {
 	used, busy := runtimeMemory(), g.e.connections().Total > 0
 	if busy || time.Since(g.limitsAt) >= limitsInterval {
@@ -189,7 +190,8 @@ func (g *governor) apply(b budget.Budget, used int64, plan budget.Plan) {
 	if len(plan.Shed) > 0 {
 		g.shed += g.sweep.shed(plan.Shed)
 		g.sweep.kernel, g.sweepAt = 0, time.Time{}
-		// If accepting stayed paused until the next plan, a series of plans that all pause would keep every new client out.
+		// Resume accepting after closing connections. Otherwise, if every plan asked for a pause, no new client would
+		// ever get in.
 		g.paused.Store(false)
 	}
 	was, is := g.e.memorySnapshot(), MemorySnapshot{Budget: int64(b), Used: used, Low: time.Since(g.lowAt) < lowReported, Shed: g.shed}

@@ -9,8 +9,8 @@ import (
 // netListeners has the Proxy's own descriptor for each of FrontendConfig.NetListeners.
 type netListeners map[net.Listener]int
 
-// resolve appends the descriptors of each frontend's NetListeners to its Listeners, and returns the map for the new
-// set. A listener that is not in known gets a new descriptor.
+// resolve appends the descriptors of each frontend's NetListeners to its Listeners. It reuses the descriptors in known,
+// and duplicates those of new listeners. It returns the map that is to replace known.
 func (known netListeners) resolve(set []FrontendConfig) (netListeners, error) {
 	next := netListeners{}
 	for i, c := range set {
@@ -37,7 +37,7 @@ func (known netListeners) descriptor(l net.Listener, next netListeners) (int, er
 	return duplicate(l.(*net.TCPListener))
 }
 
-// discard closes the new descriptors of a set that was refused.
+// discard closes the descriptors that are in next but not in known. It is called if the new frontends are rejected.
 func (known netListeners) discard(next netListeners) {
 	for l, fd := range next {
 		if _, ok := known[l]; !ok {

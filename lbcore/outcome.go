@@ -13,11 +13,11 @@ type Outcomes struct {
 	AppError   uint64 // the backend responded with a status of 500 or above
 	BadGateway uint64 // the backend gave no valid response, or broke it off
 	Timeout    uint64 // the backend took too long
-	// GaveUp counts clients that stopped waiting. If an app already had the request, the client counts only while at
-	// least six of seven clients give up, since browsers also cancel requests to healthy apps.
+	// GaveUp counts clients that stopped waiting. Browsers also cancel requests to healthy apps. So a client that
+	// leaves while an app has its request counts only if at least six in seven recent clients have left.
 	GaveUp     uint64
 	NoBackend  uint64 // no backend was up
-	QueueLimit uint64 // the queue was full, or took too long
+	QueueLimit uint64 // the queue was full, or the request waited in it for too long
 	ProxyError uint64 // the proxy lacked memory, or a filter could not do its work
 }
 
@@ -50,16 +50,16 @@ func (o *Outcomes) add(n *outcomeCounts) {
 	o.ProxyError += n[outcomeProxyError].Load()
 }
 
-// Browsers cancel long polls and searches all the time. So a client that leaves before its response (a departure) is a
-// failure only while at least leftPerServed clients leave for each one that is served, which is six of seven. The
-// threshold is not sharp: if seven of ten clients leave on average, chance will reach it at times.
+// A departure is a client that leaves before its response. Browsers cancel long polls and searches all the time, so
+// departures count as failures only while there are at least leftPerServed of them for each client served. That is six
+// in seven clients. The sample is small, so an average of seven in ten reaches the threshold at times.
 const leftPerServed = 6
 
-// The share of clients that leave is measured over the last departureSample departures. That period is lengthened to
-// minDepartureTime, or shortened to maxDepartureTime, if necessary.
+// The share of clients that leave is measured over the period of the last departureSample departures. That period is at
+// least minDepartureTime long, and at most maxDepartureTime.
 const (
 	departureSample  = 24
-	minDepartureTime = 2 * time.Second // a page that is closed cancels all its requests at once
+	minDepartureTime = 2 * time.Second // outlasts the burst of cancellations when a page is closed
 	maxDepartureTime = time.Minute
 )
 
@@ -71,13 +71,14 @@ type departures struct {
 	window []departure // the last departure of each second, oldest first
 }
 
-// departure has the totals at the moment when a client left.
+// departure records how many clients had left, and how many had been served, at the moment when a client left.
 type departure struct {
 	at           time.Duration
 	left, served uint64
 }
 
-// add notes a client that leaves, and reports whether that is a failure. served counts all clients served so far.
+// add records a client that leaves before its response. It reports whether so many clients have left recently that this
+// one counts as a failure. served is the total number of clients served so far.
 func (d *departures) add(served uint64, now time.Duration) (failure bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -94,8 +95,9 @@ func (d *departures) add(served uint64, now time.Duration) (failure bool) {
 	return now-w[0].at >= minDepartureTime && d.left-w[0].left >= leftPerServed*(served-w[0].served)
 }
 
-// canDropOldest reports whether w, which has at least two entries, should lose its first. The rest must still cover
-// minDepartureTime. It must also cover departureSample departures, unless the first entry is too old.
+// canDropOldest reports whether the window w, which has at least two entries, can do without its first entry. The
+// remaining entries must span minDepartureTime. They must also span departureSample departures, unless the first entry
+// is older than maxDepartureTime.
 func (d *departures) canDropOldest(w []departure, now time.Duration) bool {
 	longEnough := now-w[1].at >= minDepartureTime
 	largeEnough := d.left-w[1].left >= departureSample
@@ -117,8 +119,9 @@ func (p *Pool) addDeparture(b *Backend, now time.Duration) (failure bool) {
 	return b.departures.add(byBackend, now) || failure
 }
 
-// Endings describe the requests and TCP connections of a pool or backend that have ended. Unlike BackendErrors, which
-// count attempts, the failures here are those that a client has seen. Repeated and Moved count when the next attempt begins.
+// Endings are statistics on how the requests and TCP connections of a pool or backend have ended. They count the
+// failures that a client has seen, whereas BackendErrors counts failed attempts. Repeated and Moved are incremented
+// earlier than the rest: when the next attempt begins.
 type Endings struct {
 	NotConnected uint64 // requests that got no connection; for a pool, also because no backend was up or had room
 	OwnErrors    uint64 // the proxy itself answered with a status of 500 or above
@@ -127,7 +130,8 @@ type Endings struct {
 	Repeated     uint64 // further attempts on the same backend
 	Moved        uint64 // attempts after which the request went to another backend
 
-	Timed uint64 // requests that Mean stands for: about the last 1024 of each loop that reached a backend
+	// Timed is the number of requests in Mean. For each loop, these are about the last 1024 that reached a backend.
+	Timed uint64
 	Mean  Times
 	Max   Times
 }
@@ -142,7 +146,8 @@ func (t *Times) phases() [4]*time.Duration {
 // meanWindow is the number of requests in a moving average.
 const meanWindow = 1024
 
-// endingCounts are written by one loop. A request that takes less than a millisecond usually writes nothing.
+// endingCounts holds one loop's part of the Endings. Times are in whole milliseconds, so a faster request usually
+// causes no write.
 type endingCounts struct {
 	notConnected, ownErrors, clientAborts, serverAborts, repeated, moved atomic.Uint64
 
@@ -197,7 +202,7 @@ type Outages struct {
 	Since   time.Time // when the last outage began or ended, or else when the pool was made
 }
 
-// observe records whether the pool is down now. The wait for its first backend is not in Count.
+// observe records whether the pool is down now. Count does not include a new pool's wait for its first backend.
 func (o *Outages) observe(down bool, now time.Time) {
 	switch {
 	case o.Since.IsZero():
@@ -211,7 +216,8 @@ func (o *Outages) observe(down bool, now time.Time) {
 	o.Ongoing, o.Since = down, now
 }
 
-// falls holds the statistics of a backend's changes between up and not up. It is immutable.
+// falls counts how often a backend has left the state up, and how many of its checks have failed. It is immutable, and
+// replaced at each change of state.
 type falls struct {
 	up           bool
 	count        uint64 // how often the backend has ceased to be up
@@ -219,7 +225,7 @@ type falls struct {
 	failed       uint64 // all failed checks until the last change
 }
 
-// fallsNow returns the falls of b, with the checks that have failed since its last change.
+// fallsNow returns b.falls, updated with the checks that have failed since b last changed its state.
 func (b *Backend) fallsNow() (f falls) {
 	if last := b.falls.Load(); last != nil {
 		f = *last

@@ -63,7 +63,7 @@ func (x *exchange) countTunnelOutcome() {
 // awaitsOutcome reports whether a tunnel's outcome is still to be counted, at the latest at its halfCloseDeadline.
 func (x *exchange) awaitsOutcome() bool { return !x.rec.counted && x.halfCloseDeadline != 0 }
 
-// waited returns for how long the client has waited until it closed its side, or else until now.
+// waited returns how long the client has waited for its response: until it closed its sending side, or else until now.
 func (x *exchange) waited() time.Duration {
 	end := x.w.Now()
 	if x.halfCloseDeadline != 0 {
@@ -105,7 +105,7 @@ func (x *exchange) gaveUp() bool {
 	if x.headDoneAt == 0 && !x.raw {
 		return false
 	}
-	if x.responseStarted { // a response is still sent to a client that has closed its side
+	if x.responseStarted { // the client may have left earlier: closing its side does not stop the response
 		return x.halfCloseDeadline != 0 && x.waited() >= minPatience
 	}
 	left := x.rec.flags[0] == byClient || x.rec.flags[0] == byClientTimeout
@@ -148,9 +148,9 @@ func (x *exchange) countEnding() {
 	}
 }
 
-// countAttempt counts an attempt on b that is about to begin. It increments either the backend's requests or its
-// repeated, never both, and a snapshot reports their sum as Requests. So Requests minus Repeated never falls from one
-// snapshot to the next.
+// countAttempt counts an attempt on b that is about to begin. A retry on the same backend increments b's counter
+// repeated, and any other attempt its counter requests. A snapshot reports the sum of the two as Requests. Since an
+// attempt changes only one of them, Requests minus Repeated never decreases between snapshots.
 func (x *exchange) countAttempt(b *Backend) {
 	pool, n := &x.pool.slots[x.w.slot].endings, &b.slots[x.w.slot].count
 	switch last := x.rec.backend; {

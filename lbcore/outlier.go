@@ -8,16 +8,17 @@ import (
 // OutlierConfig ejects backends that fail requests, whatever their checks say (passive health, like Envoy's outlier
 // detection). The zero value ejects none.
 type OutlierConfig struct {
-	// Consecutive5xx is how many responses in a row with a status of 500 or more eject a backend; 0: none do.
+	// Consecutive5xx is how many responses in a row with a status of 500 or more eject a backend; 0 turns this off.
 	Consecutive5xx int
-	// ConsecutiveErrors is how many errors in a row eject a backend; 0: none do. An error is no connection, no
-	// good response, or no response in time. Concurrent requests that time out are one error.
+	// ConsecutiveErrors is how many errors in a row eject a backend; 0 turns this off. An error is a failed connection,
+	// an invalid response, or a timeout. Concurrent requests that time out count as one error.
 	ConsecutiveErrors int
-	// EjectionTime is how long the first ejection lasts. The second in a row lasts twice as long and so on, up
-	// to MaxEjectionTime. The defaults are 30 s and 5 min; 100 ms to 24 h are allowed.
+	// EjectionTime is how long the first ejection lasts (default 30 s). The nth ejection in a row lasts n times as
+	// long, up to MaxEjectionTime (default 5 min). Both must be between 100 ms and 24 h.
 	EjectionTime, MaxEjectionTime time.Duration
-	// MaxEjected is the percentage of a pool that may be ejected at one time, 1 to 100 (default 10). One
-	// backend may be ejected in any case, but below 100 never the last one that can serve.
+	// MaxEjected is the percentage of a pool's backends that may be ejected at one time, 1 to 100 (default 10). The
+	// resulting number is raised to 1 if it is lower. The last backend that can serve is ejected only if MaxEjected is
+	// 100.
 	MaxEjected int
 }
 
@@ -40,7 +41,7 @@ func (c *OutlierConfig) check(bad func(string, ...any)) {
 	}
 }
 
-// ejectionHistory remembers the ejections of one backend. It is pure, and owned by the checker.
+// ejectionHistory remembers the ejections of one backend, so that repeated ones last longer. Only the checker uses it.
 type ejectionHistory struct {
 	times int       // ejections in a row; it falls by one for each EjectionTime without an ejection
 	until time.Time // the end of the last ejection
@@ -56,12 +57,13 @@ func (e *ejectionHistory) eject(now time.Time, c *OutlierConfig) time.Time {
 	return e.until
 }
 
-// mayEject reports whether one more of n backends may be ejected.
+// mayEject reports whether a pool of n backends may eject another one. ejected is how many are ejected already, and
+// percent is OutlierConfig.MaxEjected.
 func mayEject(ejected, n, percent int) bool {
 	return n > 1 && ejected < max(1, n*percent/100)
 }
 
-// ejection says why a backend gets no requests although its checks may be good.
+// ejection says why a backend gets no requests, even if it passes its checks.
 type ejection struct {
 	since, until time.Time
 	reason       string
@@ -71,10 +73,10 @@ func (e *ejection) String() string {
 	return fmt.Sprintf("ejected for %v: %s", e.until.Sub(e.since).Round(time.Millisecond), e.reason)
 }
 
-// healthy reports whether the backend's checks are good and it is not ejected.
+// healthy reports whether the backend is up and not ejected.
 func (b *Backend) healthy() bool { return b.status.Load().up && b.ejection.Load() == nil }
 
-// observeResponse is called by loops for each response, with the class of its status.
+// observeResponse counts a response towards the ejection of b. class is the first digit of its status. Loops call it.
 func (b *Backend) observeResponse(class int, c *OutlierConfig) {
 	if !c.on() {
 		return
@@ -94,8 +96,8 @@ func (b *Backend) observeResponse(class int, c *OutlierConfig) {
 	}
 }
 
-// observeSilence is observeError for a request that has waited in vain from began until now, on the clock of the loops.
-// Requests whose waits overlap count as one error, since a single stall of the backend has delayed them all.
+// observeSilence counts a request that has timed out as an error of b. It waited from began until now, on the loops'
+// clock. Requests whose waits overlap count as one error, since a single stall of the backend has delayed them all.
 func (b *Backend) observeSilence(c *OutlierConfig, began, now time.Duration) {
 	counted := b.silenceCountedAt.Load()
 	if int64(began) >= counted && b.silenceCountedAt.CompareAndSwap(counted, int64(now)) {

@@ -49,10 +49,12 @@ func nextInTurn(avail []*Backend, slot int) *Backend {
 	return best
 }
 
-// leastConn picks the backend with the fewest requests in flight for its weight, on all loops together; tunnels count.
-// If several are equal, they take turns as in roundRobin. leastConn reads every loop's count for every backend, which
-// is costly, so it suits long requests. With more than 32 backends, it compares only the eight whose turn is next:
-// among eight, one is nearly idle unless all backends are busy.
+// leastConn picks the backend with the fewest requests in flight, relative to its weight. The count covers all loops,
+// and includes tunnels. Backends that are equal take turns as in roundRobin. Reading every loop's count for every
+// backend is costly, so the policy suits long requests.
+//
+// With more than 32 backends, leastConn compares only the next eight in round-robin order. Unless all backends are
+// busy, one of those eight is nearly idle.
 type leastConn struct {
 	slot      int
 	scheduler *strideScheduler
@@ -69,7 +71,8 @@ func (l leastConn) Pick(avail []*Backend, _ uint64) *Backend {
 		return l.leastOfSample(avail)
 	}
 	var room [maxScanned]*Backend
-	lowest := append(room[:0], avail[0]) // each count is read once, since other cores write them
+	// Read each backend's count only once, since other loops keep changing it.
+	lowest := append(room[:0], avail[0])
 	n, w := avail[0].inFlight(), int64(avail[0].weight.Load())
 	for _, b := range avail[1:] {
 		switch m, v := b.inFlight(), int64(b.weight.Load()); {
@@ -111,7 +114,7 @@ func (firstWithRoom) Pick(avail []*Backend, _ uint64) *Backend {
 // policyNames are the values that PoolConfig.Policy may have.
 var policyNames = []string{"roundrobin", "leastconn", "random", "hash", "first"}
 
-// newPolicy makes the policy of cfg, which was checked, for one slot.
+// newPolicy makes the policy that cfg names, for the loop with the given slot. cfg must have been validated.
 func newPolicy(cfg *PoolConfig, slot int) policy {
 	switch cfg.Policy {
 	case "leastconn":
@@ -139,7 +142,7 @@ type pickRequest struct {
 	// preferred is the backend that the client sticks to, or nil. It is picked if it still takes requests. If it is at
 	// its maxconn and the pool has a queue, the request waits for this backend.
 	preferred *Backend
-	// toBackup asks for a backup although none is in use yet: see decideRetry.
+	// toBackup asks for a backup backend, although the pool has not switched to its backups yet: see decideRetry.
 	toBackup bool
 	// scratch is memory for a list of candidates, which is needed only if some backends are left out or full. It
 	// grows as needed.
@@ -149,7 +152,7 @@ type pickRequest struct {
 // pickResult is what pick found.
 type pickResult struct {
 	b        *Backend // nil: none
-	reserved bool     // a place within its maxconn was taken, and must be given back: see Backend.unreserve
+	reserved bool     // the request counts towards b's MaxConn, until Backend.unreserve is called
 	full     bool     // the request should queue: the backends are at maxconn, or await their first check
 }
 
@@ -237,7 +240,7 @@ func (v *poolView) pickWithRoom(w pickRequest) pickResult {
 		b := v.policies[w.slot].Pick(candidates, w.key)
 		if ok, held := b.reserve(); ok {
 			return pickResult{b: b, reserved: held}
-		} // else another loop has taken the last place at b, so try again with the backends that are left
+		} // if b is full, another loop has just taken its last place; try the remaining backends
 	}
 }
 
@@ -277,7 +280,8 @@ type turn struct {
 	i  int32 // index in list
 }
 
-// turnLength is small enough that turn.at overflows only after 2^40 turns of a backend, and is divisible by MaxWeight.
+// turnLength is the distance between two turns of a backend with weight 1. It is divisible by MaxWeight, and small
+// enough that turn.at overflows only after 2^40 turns.
 const turnLength = 1 << 24
 
 func (t turn) before(o turn) bool { return t.at < o.at || t.at == o.at && t.i < o.i }
@@ -352,8 +356,8 @@ type weightTable struct {
 	sums []uint32   // for each backend, the sum of all weights up to its own
 }
 
-// redraws bounds how often twoChoices draws again. It draws again if it has drawn the same backend twice, and, with some
-// probability, if the drawn backend is in slow start.
+// redraws bounds how often twoChoices repeats a random draw. It repeats one if both draws gave the same backend. It
+// also rejects a backend in slow start with some probability, and draws again.
 const redraws = 8
 
 func newRandom(rng *rand.Rand) twoChoices { return twoChoices{&weightTable{rng: rng}} }
@@ -405,25 +409,27 @@ func (l *weightTable) draw() (i int) {
 // HashOn says what the policy "hash" uses as its key.
 type HashOn string
 
-// What can be hashed. For a TCP connection, that is only the source.
+// The values of HashOn. A TCP connection is always hashed by its source.
 const (
 	HashSource HashOn = "source" // the client's address, as a proxy in FrontendConfig.Trusted reports it (the default)
 	HashPath   HashOn = "path"   // the path of the request's target, without the query
-	HashHeader HashOn = "header" // the value of HashConfig.Header; the source if there is none
+	HashHeader HashOn = "header" // the value of the header HashConfig.Header; the source if it is absent
 )
 
 // HashConfig is for the policy "hash".
 type HashConfig struct {
 	On     HashOn
 	Header string // the field's name, for HashHeader
-	// BalanceFactor bounds the load: no backend gets more than this percentage of its share of the requests in
-	// flight (consistent hashing with bounded loads). Requests beyond that go to the next backend of their key.
-	// 101 to 65535; 0 means no bound.
+	// BalanceFactor bounds the load of each backend (consistent hashing with bounded loads). A backend's fair share is
+	// its part, by weight, of all requests in flight. Once it has BalanceFactor percent of that share, further requests
+	// go to the next choice for their key. The range is 101 to 65535; 0 means no bound.
 	BalanceFactor int
-	// RandomFallback gives a request without the field of HashHeader a random key, in place of its source.
+	// RandomFallback applies to HashHeader: a request that lacks the header gets a random key, instead of being hashed
+	// by its source.
 	RandomFallback bool
-	// Strict keeps a key with its backend for as long as that is up. A request that the backend refuses, or for which it has
-	// no room, waits or fails. That suits protocols such as FTP, whose connections to several ports must meet at one host.
+	// Strict keeps a key with its backend for as long as that backend is up. If the backend refuses a request or has no
+	// room, the request waits or fails instead of moving. That suits protocols such as FTP, whose connections to
+	// several ports must reach the same host.
 	Strict bool
 }
 
@@ -497,8 +503,8 @@ func (v *poolView) fallbackKey(r *http1.Request, fwd *forwardedHeaders, peer *[1
 	return SourceKey(fwd.source(netip.AddrFrom16(*peer).Unmap(), r))
 }
 
-// SourceKey returns the key by which the policy "hash" places a client's address. With it, [Pool.Acquire] chooses the
-// host that the client's connections to a frontend get.
+// SourceKey returns the key that the policy "hash" uses for a client's address. Given this key, [Pool.Acquire] chooses
+// the same host as a frontend would for that client's connections.
 func SourceKey(client netip.Addr) uint64 {
 	addr := client.As16()
 	return hashBytes(addr[:])
@@ -530,7 +536,7 @@ type hashPolicy struct {
 	load   *loadCount
 }
 
-// withTable returns copies of policies that use the table t. All policies must be of type Hash.
+// withTable returns copies of policies that use the table t. Each of them must be a hashPolicy.
 func withTable(policies []policy, t *maglev) []policy {
 	with := make([]policy, len(policies))
 	for i, p := range policies {
@@ -550,13 +556,13 @@ type loadCount struct {
 	_     [40]byte // keeps another loop's loadCount out of this cache line
 }
 
-// countEvery is how many picks use the same count, if there are many backends.
+// countEvery is how many picks reuse a loadCount's sum, in a pool of more than maxScanned backends.
 const countEvery = 64
 
 // probes bounds the table entries that are tried to find a backend for a key.
 const probes = 32
 
-// Pick implements Policy. If the key's backend is not in avail, or has reached its share of the load, Pick tries
+// Pick implements policy. If the key's backend is not in avail, or has reached its share of the load, Pick tries
 // further entries of the table. Their order depends on the key alone, so pools of the same hosts agree on the second
 // choice, too.
 func (h hashPolicy) Pick(avail []*Backend, key uint64) *Backend {
@@ -567,11 +573,12 @@ func (h hashPolicy) Pick(avail []*Backend, key uint64) *Backend {
 	if t == nil {
 		return rendezvous(avail, key)
 	}
-	whole := len(t.list) == len(avail) && &t.list[0] == &avail[0] // false if avail lacks backends that were tried or are full
+	// whole is false if the caller has left out backends that were tried or are full.
+	whole := len(t.list) == len(avail) && &t.list[0] == &avail[0]
 	bounded := whole && h.factor != 0
 	var total int64
 	if bounded {
-		total = h.load.count(t) + 1 // with the new request
+		total = h.load.count(t) + 1 // the 1 is the request that is being placed
 	}
 	at := key
 	for range probes {
@@ -580,7 +587,8 @@ func (h hashPolicy) Pick(avail []*Backend, key uint64) *Backend {
 		}
 		at = mix(at + 1)
 	}
-	for i := 0; bounded && i < len(avail); i++ { // the probes have missed, but some backend is within its share
+	// If the table gave no backend that is within its share, search the whole list for one.
+	for i := 0; bounded && i < len(avail); i++ {
 		if b := avail[(key+uint64(i))%uint64(len(avail))]; b.withinShare(h.factor, total, t.weight) {
 			return b
 		}
@@ -588,7 +596,10 @@ func (h hashPolicy) Pick(avail []*Backend, key uint64) *Backend {
 	return rendezvous(avail, key)
 }
 
-// withinShare reports whether b, with one more request, has at most factor percent of its share of total, rounded up.
+// withinShare reports whether b may take one more request under HashConfig.BalanceFactor, which is given as factor.
+// total is the number of requests in flight on all backends, including the new one, and weights is the sum of their
+// weights. b's fair share is total * b.weight / weights. Its limit is factor percent of that share, rounded up to whole
+// requests.
 func (b *Backend) withinShare(factor int, total int64, weights int) bool {
 	share := 100 * int64(weights)
 	maximum := (int64(factor)*total*int64(b.weight.Load()) + share - 1) / share
