@@ -57,18 +57,10 @@ type tlsPeer struct {
 	certificate *route.Certificate // the client's certificate; nil unless that verification has succeeded
 }
 
-// connection returns the client that has the socket: c itself, unless c is a stream.
-func (c *client) connection() *client {
-	if s := c.via.stream; s != nil {
-		return s.h.c
-	}
-	return c
-}
-
 // tlsPeer returns what the TLS handshake of c's connection has revealed. Without a completed handshake, the result is
 // empty.
 func (c *client) tlsPeer() *tlsPeer {
-	via := c.connection().via
+	via := c.conn().via
 	if via.peer != nil {
 		return via.peer
 	}
@@ -111,6 +103,6 @@ func (p *tlsPeer) certificateUnder(s *tlsServer) *route.Certificate {
 // peerOutdated reports whether, since a reload, the connection's server name needs a client certificate that the
 // connection lacks.
 func (c *client) peerOutdated() bool {
-	p := c.connection().via.peer
+	p := c.conn().via.peer
 	return p != nil && p.outdated
 }

@@ -36,7 +36,7 @@ func (c *client) mayConnect(g *sourceLimiter) bool {
 	if g == nil || g.connectFrom.Empty() {
 		return true
 	}
-	if proxy := c.connection().via.proxy; proxy.IsValid() {
+	if proxy := c.conn().via.proxy; proxy.IsValid() {
 		return g.connectFrom.Contains(proxy)
 	}
 	return g.connectFrom.Contains(netip.AddrFrom16(c.peer))

@@ -36,7 +36,7 @@ func (x *exchange) appendHeaders(dst []byte, f *format, limit int) []byte {
 // local address and the TLS state are looked up only if f shows them.
 func (x *exchange) details(f *format) accesslog.Details {
 	d := accesslog.Details{Node: x.w.host, PID: ownPID}
-	c := x.c.connection()
+	c := x.c.conn()
 	if f.local {
 		d.Local = c.destination()
 	}

@@ -115,12 +115,12 @@ func readHead(r *bufio.Reader, req *http.Request) (*http.Response, error) {
 
 // sendHTTP2 is send over HTTP/2, with TLS or without.
 func sendHTTP2(c net.Conn, req *http.Request) (*http.Response, error) {
-	hasHeader := false
+	dialled := false
 	once := func(context.Context, string, string) (net.Conn, error) {
-		if hasHeader {
+		if dialled {
 			return nil, errors.New("the connection ended")
 		}
-		hasHeader = true
+		dialled = true
 		return c, nil
 	}
 	t := &http.Transport{

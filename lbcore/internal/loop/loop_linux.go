@@ -464,17 +464,17 @@ func (l *Loop) leavePoller() {
 
 // setPolled makes the runtime's poller start or stop watching the loop's events. The poller must not watch them while
 // the loop is busy: each socket event would wake a second thread, which makes a small request cost 1.4 times as much.
-func (l *Loop) setPolled(ajar bool) error {
-	if l.polled == ajar {
+func (l *Loop) setPolled(polled bool) error {
+	if l.polled == polled {
 		return nil
 	}
 	op := unix.EPOLL_CTL_DEL
-	if ajar {
+	if polled {
 		op = unix.EPOLL_CTL_ADD
 	}
 	err := unix.EpollCtl(l.pollFD, op, l.epoll, &unix.EpollEvent{Events: unix.EPOLLIN})
 	if err == nil {
-		l.polled = ajar
+		l.polled = polled
 	}
 	return err
 }
