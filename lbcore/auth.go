@@ -56,7 +56,9 @@ func (c *FrontendConfig) checkAuth(bad func(string, ...any)) {
 		}
 		known[a.Name] = true
 		for name, hash := range a.Users {
-			if p := password.Problem(hash); p != "" || strings.Contains(name, ":") {
+			if strings.Contains(name, ":") {
+				bad("user %q: want a name without a colon", name)
+			} else if p := password.Problem(hash); p != "" {
 				bad("password of %s: %s", strconv.Quote(name), p)
 			}
 		}
