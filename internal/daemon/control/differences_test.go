@@ -87,18 +87,11 @@ func FuzzInventoryResponse(f *testing.F) {
 	})
 }
 
-func TestAnEmptyTableIsADifferenceUnlessThePeerCannotListIt(t *testing.T) {
+func TestAnEmptyTableIsADifference(t *testing.T) {
 	with := inventoryOf(t, "k", []settings.Entry{{Name: "pool.web.tls", Switch: true, Contents: true}})
 	without := inventoryOf(t, "k", nil)
 	if got := differencesBetween(t, with, without).What; !slices.Equal(got, []string{"lb2 has no pool web.tls"}) {
 		t.Errorf("%q", got)
-	}
-	older := inventoryResponse{Parts: map[int][]settings.Entry{}}
-	for i := range inventoryParts {
-		older.Parts[i] = nil
-	}
-	if d, err := with.differences("lb1", "lb2", older); err != nil || len(d.What) > 0 {
-		t.Errorf("beside an older version: %q, %v", d.What, err)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/backendprobe"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/viproutes"
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/vip"
@@ -25,6 +26,7 @@ func someGroup() *group {
 	}
 	g.clients = newClients(g, []netip.Addr{netip.MustParseAddr("192.0.2.80")})
 	g.layer4.probe = backendprobe.New(nil, g.log, nil)
+	g.routes = viproutes.New(g.log)
 	return g
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/vip/viptest"
 )
 
-// Package peers uses such names for messages that older versions must ignore.
+// Package peers uses such names for its wrapped messages.
 func TestNoGroupHasAStarInItsName(t *testing.T) {
 	if _, err := config.FromFlags(config.Flags{VIPs: []string{"192.0.2.1"}, Pool: "*spread"}); err == nil {
 		t.Error("it can have one")

@@ -43,7 +43,7 @@ func frontendOf(t *testing.T, f settings.Frontend) lbcore.FrontendConfig {
 func TestModeRoutesAndTLSReachTheCore(t *testing.T) {
 	networks := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 	got := frontendOf(t, settings.Frontend{
-		Name: "tcp", Pool: "web", Mode: "tcp", HTTP2: settings.HTTP2{Enabled: true, H2C: true, MaxStreams: 3, StreamWindow: 4, Window: 5}, SNI: [][2]string{{"a.example", "a"}}, AcceptProxy: networks,
+		Name: "tcp", Pool: "web", Mode: "tcp", HTTP2: settings.HTTP2{Enabled: true, H2C: true, MaxStreams: 3, StreamWindow: 4, StreamWindowSet: true, Window: 5, WindowSet: true}, SNI: [][2]string{{"a.example", "a"}}, AcceptProxy: networks,
 		RedirectHTTPS: 443, ResponseHeaders: [][2]string{{"X-A", "b"}}, Rules: []route.Rule{{Name: "r"}},
 		Compression: &settings.Compression{Algorithms: []string{"br"}, Types: []string{"text/*"}, MinBytes: 11},
 		MaxConn:     6, Sources: settings.Sources{Allow: networks, Deny: networks, Conns: 7, Rate: &route.Rate{Count: 8}, Prefix6: 9, Table: 10},

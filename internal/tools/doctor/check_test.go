@@ -166,7 +166,9 @@ var faults = []struct {
 	{"handover-lossy", Warning, served, func(f *Facts) { f.group().Lossy = "a program moves the VIPs" }, "a program"},
 	{"self-test", Warning, served, func(f *Facts) { f.group().SelfTests[0] = status.SelfTest{Peer: "lb2", Why: "nothing came back"} }, "nothing came back"},
 	{"backend-without-vip", Error, served, func(f *Facts) {
-		f.group().Forwards = []status.Forward{{NoVIP: map[string]string{"db1-5432": "192.168.42.42"}}}
+		f.group().Forwards = []status.Forward{{
+			NoVIP: map[string]string{"db1-5432": "192.168.42.42"}, Problems: map[string]string{"db1-5432": "it lacks the VIP"},
+		}}
 	}, "db1-5432"},
 	{"backend-unreachable", Error, served, func(f *Facts) {
 		f.group().Forwards = []status.Forward{{Problems: map[string]string{"db1-5432": "it is on another segment"}}}

@@ -155,14 +155,11 @@ func TestAMachineThatLacksFilesCanTryAgain(t *testing.T) {
 	if err := os.WriteFile(first.path("admin.token"), []byte(token), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	join := func() error {
-		return pass(t, second, func(j enroll.Joiner) (enroll.Files, error) {
-			files, err := first.filesFor(j)
-			delete(files, bundleEntry)
-			return files, err
-		})
-	}
-	err := join()
+	err := pass(t, second, func(j enroll.Joiner) (enroll.Files, error) {
+		files, err := first.filesFor(j)
+		files[bundleEntry] = []byte("{}")
+		return files, err
+	})
 	if err == nil {
 		t.Fatal("it joins without the file")
 	}
@@ -174,10 +171,7 @@ func TestAMachineThatLacksFilesCanTryAgain(t *testing.T) {
 	if left, _ := os.ReadDir(second.Dir); len(left) > 0 {
 		t.Errorf("it leaves %v", left)
 	}
-	if err := os.WriteFile(second.path("admin.token"), []byte(token), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := join(); err != nil {
+	if err := pass(t, second, first.filesFor); err != nil {
 		t.Errorf("with the file: %v", err)
 	}
 	if all, _ := filepath.Glob(filepath.Join(second.Dir, "*.key")); len(all) != 2 {
