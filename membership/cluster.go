@@ -142,6 +142,7 @@ func Open(cfg Config) (*Cluster, error) {
 	if c.ring, note = openRing(cfg.Keys, cfg.RingFile); note != "" {
 		c.log.Info(note)
 	}
+	c.ring.nextKeys = cfg.NextKeys
 	if err := c.ring.readErr; err != nil {
 		c.damaged = append(c.damaged, fmt.Errorf("the file of rotated gossip keys is cut or damaged: %w", err))
 	}

@@ -78,6 +78,12 @@ type Config struct {
 	// caller closes it after Close. Default none: the next run starts with Keys.
 	RingFile *os.File
 
+	// NextKeys returns the Keys that the next run would have if it began now, or nil if they are not known. It is for a
+	// program whose key file can change without a call of [Cluster.Rebase]. If this member already has those keys, a
+	// later change at run time takes precedence over them. NextKeys is called whenever the keys are changed or listed,
+	// and must be safe for concurrent use. Default none.
+	NextKeys func() [][]byte
+
 	// Meta is what this member first says about itself; see [Cluster.SetMeta].
 	Meta Meta
 

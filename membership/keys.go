@@ -248,7 +248,8 @@ func (c *Cluster) OwnKeys() KeyHolder {
 
 // ring has this member's gossip keys, and the file that keeps them for its next run.
 type ring struct {
-	readErr error // why the file could not be read at the start
+	readErr  error           // why the file could not be read at the start
+	nextKeys func() [][]byte // Config.NextKeys
 
 	mu   sync.Mutex          // held by each change, its write to the file included
 	keys *memberlist.Keyring // nil: gossip is not encrypted
@@ -260,7 +261,8 @@ type ring struct {
 
 // openRing returns the ring with which this run starts. It has the keys that an earlier run has stored in file, if that
 // run was configured with the same keys. Otherwise the operator has changed Config.Keys, and those take precedence. If
-// the file had any content, note explains the choice for the log.
+// they are only some of the stored keys, and lack the one that encrypted, the stored keys are still accepted: the other
+// members could not be read without them. If the file had any content, note explains the choice for the log.
 func openRing(keys [][]byte, file *os.File) (r *ring, note string) {
 	r = &ring{file: file, kept: true}
 	if len(keys) == 0 {
@@ -275,6 +277,9 @@ func openRing(keys [][]byte, file *os.File) (r *ring, note string) {
 			note = fmt.Sprintf("the stored gossip keys cannot be read (%v); using those of the key file", err)
 		case state.seq > 0 && state.base == r.base:
 			keys, note = state.keys, "using the gossip keys as they were rotated"
+		case state.seq > 0 && includes(state.keys, keys...) && !includes(keys, state.keys[0]):
+			keys = slices.Concat(keys, slices.DeleteFunc(state.keys, func(k []byte) bool { return includes(keys, k) }))
+			note = "the key file lacks the gossip key that was in use; encrypting with the key file, and also accepting the rotated keys"
 		case state.seq > 0:
 			note = "the key file has changed since the gossip keys were rotated; using the key file"
 		}
@@ -283,11 +288,22 @@ func openRing(keys [][]byte, file *os.File) (r *ring, note string) {
 	return r, note
 }
 
-// list returns the fingerprints, with the encrypting key first, and whether the next run will have these keys.
+// list returns the fingerprints, with the encrypting key first, and whether the next run will have these keys. A changed
+// key file counts as having them if it begins with the encrypting key.
 func (r *ring) list() (fingerprints []string, kept bool) {
+	next := r.next()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.fingerprints(), r.kept
+	overruled := r.keys != nil && len(next) > 0 && ringBase(next) != r.base && !bytes.Equal(next[0], r.keys.GetPrimaryKey())
+	return r.fingerprints(), r.kept && !overruled
+}
+
+// next returns the keys that the next run's Config will have, or nil if they are not known.
+func (r *ring) next() [][]byte {
+	if r.nextKeys == nil {
+		return nil
+	}
+	return r.nextKeys()
 }
 
 func (r *ring) fingerprints() []string {
@@ -358,19 +374,23 @@ func (r *ring) remove(print string) error {
 // change runs how, which changes the ring, and writes the ring to the file. If the file cannot be written, the change
 // stays in effect, and the error says so.
 func (r *ring) change(how func() error) error {
+	next := r.next()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.keys == nil {
 		return errNotEncrypted
 	}
-	before := r.fingerprints()
+	before, base := r.fingerprints(), r.base
+	if len(next) > 0 && includes(r.keys.GetKeys(), next...) { // the key file has followed, and this change is newer
+		base = ringBase(next)
+	}
 	if err := how(); err != nil {
 		return err
 	}
-	if slices.Equal(before, r.fingerprints()) && r.kept {
+	if slices.Equal(before, r.fingerprints()) && base == r.base && r.kept {
 		return nil
 	}
-	r.kept = false
+	r.base, r.kept = base, r.file == nil && len(next) > 0 && r.holds(next)
 	return r.keep()
 }
 
@@ -405,10 +425,14 @@ func (r *ring) holds(keys [][]byte) bool {
 		return r.keys == nil && len(keys) == 0
 	}
 	held := r.keys.GetKeys()
-	missing := slices.ContainsFunc(keys, func(k []byte) bool {
-		return !slices.ContainsFunc(held, func(h []byte) bool { return bytes.Equal(h, k) })
+	return includes(held, keys...) && len(held) == len(keys) && bytes.Equal(held[0], keys[0])
+}
+
+// includes reports whether each of the keys is in the list.
+func includes(list [][]byte, keys ...[]byte) bool {
+	return !slices.ContainsFunc(keys, func(k []byte) bool {
+		return !slices.ContainsFunc(list, func(h []byte) bool { return bytes.Equal(h, k) })
 	})
-	return !missing && len(held) == len(keys) && bytes.Equal(held[0], keys[0])
 }
 
 func (r *ring) find(print string) []byte {

@@ -65,7 +65,10 @@ differ. To run more processes or redirect their output, use --config.`,
 			for _, w := range cfg.Warnings {
 				log.Warn(w.Error())
 			}
-			return runAgent(agent.Config{Agent: *cfg, Version: version, Log: log, Stdout: logQueues.stdout.Relay(), Stderr: logQueues.stderr.Relay(), InContainer: container.IsMainProcess()})
+			return runAgent(agent.Config{
+				Agent: *cfg, Version: version, Log: log, Stdout: logQueues.stdout.Relay(), Stderr: logQueues.stderr.Relay(),
+				InContainer: container.IsMainProcess(), NextKeys: func() [][]byte { return nextGossipKeys(file, flags) },
+			})
 		},
 	}
 	f := cmd.Flags()
@@ -101,6 +104,18 @@ differ. To run more processes or redirect their output, use --config.`,
 	f.BoolVar(&flags.IgnoreTraefik, "ignore-traefik", false, "with --docker: lift the protection that Traefik's own settings gave the containers")
 	f.TextVar(&level, "log-level", slog.LevelInfo, "the log's `level`: debug, info, warn or error")
 	return cmd
+}
+
+// nextGossipKeys returns the gossip keys with which the agent would start now, or nil if it would not start.
+func nextGossipKeys(file string, flags config.AgentFlags) [][]byte {
+	if info, err := os.Stat(file); err == nil && !info.Mode().IsRegular() { // a pipe cannot be read twice
+		return nil
+	}
+	cfg, err := config.LoadAgent(file, flags)
+	if err != nil {
+		return nil
+	}
+	return cfg.Keys
 }
 
 func runAgent(cfg agent.Config) error {

@@ -33,7 +33,7 @@ off a running member.
 
 Balancers with state_dir and agents with --keyring remember the new keys after a restart.
 Other members (KEPT is "no" in 'tandem keys list') read their key file again. A key file that
-has changed since the last start always takes precedence.`,
+has changed since the last of these steps takes precedence.`,
 		Example: "  tandem keys list\n  tandem keys add new.key",
 		Args:    cobra.NoArgs,
 		RunE:    func(*cobra.Command, []string) error { return usage("say what to do: list, add, use or remove") },

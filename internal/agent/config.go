@@ -35,6 +35,9 @@ type Config struct {
 	ShowStatus     func(string) // gets a line for the service manager whenever it changes; may be nil
 	StateDir       string       // has Traefik's settings, and the snapshot and the keyring unless the configuration names them; empty: none
 
+	// NextKeys returns the gossip keys with which the agent would start now: see [membership.Config]. It may be nil.
+	NextKeys func() [][]byte
+
 	// InContainer says that the agent runs in a container itself. Then its end says nothing about the other containers, since
 	// Docker signals each of them when the host stops. So it announces them as unattended, and they do not leave.
 	InContainer bool
@@ -143,7 +146,7 @@ func (cfg *Config) membership() membership.Config {
 		admit = subnets.Contain
 	}
 	return membership.Config{
-		Name: cfg.Name, Bind: bind, AnyPort: anyPort, Advertise: cfg.Advertise, Seeds: cfg.Join, Keys: cfg.Keys, Admit: admit,
+		Name: cfg.Name, Bind: bind, AnyPort: anyPort, Advertise: cfg.Advertise, Seeds: cfg.Join, Keys: cfg.Keys, NextKeys: cfg.NextKeys, Admit: admit,
 		Snapshot: cfg.snapshot(), Meta: meta, Log: cfg.gossipLog(),
 		TrustedKeys: func() []ed25519.PublicKey { return cfg.Balancers },
 	}
