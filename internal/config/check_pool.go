@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
@@ -124,6 +125,10 @@ const (
 // backend parses an address and port, and options after it as in HAProxy's server lines: "10.0.0.21:3000 weight=50
 // backup".
 func (r *report) backend(t text, defaultWeight int) (b settings.StaticBackend, ok bool) {
+	if items := backendItems(t.V); len(items) > 1 {
+		r.add(t.At, fmt.Sprintf("%q has %d backends in one string", t.V, len(items)), "give each backend its own quotes: "+strings.Join(items, ", "))
+		return b, false
+	}
 	words := strings.Fields(t.V)
 	ap, err := netip.ParseAddrPort(firstWord(t.V))
 	b = settings.StaticBackend{Addr: ap, Weight: defaultWeight}
@@ -190,6 +195,43 @@ func (r *report) backend(t text, defaultWeight int) (b settings.StaticBackend, o
 		}
 	}
 	return b, true
+}
+
+// backendItems splits a text at each further backend that follows a comma, a semicolon or a space. It returns the backends with
+// their options, each in quotes, or nil if the text does not begin with a backend.
+func backendItems(s string) (items []string) {
+	words := strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ';' || unicode.IsSpace(r) })
+	if len(words) < 2 {
+		return nil
+	}
+	onlyHosts := len(words) == len(strings.Split(s, ",")) && !slices.ContainsFunc(words, func(w string) bool { return !isHost(w) || isBackendOption(w) })
+	for _, word := range words {
+		switch {
+		case onlyHosts || isBackendAddress(word):
+			items = append(items, word)
+		case items == nil:
+			return nil
+		default:
+			items[len(items)-1] += " " + word
+		}
+	}
+	for i, item := range items {
+		items[i] = strconv.Quote(item)
+	}
+	return items
+}
+
+// isBackendAddress reports whether a word is meant as the address of a backend. An IP address may lack the port.
+func isBackendAddress(word string) bool {
+	_, withPort := netip.ParseAddrPort(word)
+	_, withoutPort := netip.ParseAddr(word)
+	name, _, named := backendName(word)
+	hasScheme := strings.HasPrefix(word, "http://") || strings.HasPrefix(word, "https://") || strings.HasPrefix(word, unixPrefix)
+	return withPort == nil || withoutPort == nil || hasScheme || named && !isBackendOption(name) // weight:50 is a mistyped option
+}
+
+func isBackendOption(key string) bool {
+	return slices.Contains([]string{"addresses", "backup", "check_port", "cookie", "maxconn", "name", "nocheck", "weight"}, key)
 }
 
 // backendCookie checks that a backend's own value for the sticky cookie can lead to it.
