@@ -29,6 +29,7 @@ type Backend struct {
 	maint             atomic.Bool // it is in maintenance
 	backup            atomic.Bool
 	stickOnly         atomic.Bool                  // BackendConfig.StickyOnly
+	keepSticky        atomic.Bool                  // BackendConfig.KeepSticky
 	unchecked         atomic.Bool                  // BackendConfig.Unchecked
 	checkPort         atomic.Uint32                // BackendConfig.CheckPort
 	ownMaxConn        atomic.Int64                 // BackendConfig.MaxConn; 0: the pool's limit applies
@@ -153,6 +154,7 @@ func (b *Backend) configure(c BackendConfig) {
 		b.name.Store(new(c.Name))
 	}
 	b.stickOnly.Store(c.StickyOnly)
+	b.keepSticky.Store(c.KeepSticky)
 	b.cookie = c.Cookie
 	b.checkPort.Store(uint32(c.CheckPort))
 	b.ownMaxConn.Store(int64(c.MaxConn))
@@ -327,7 +329,7 @@ func (b *Backend) snapshot() BackendSnapshot {
 		Since: st.since, Reason: st.reason, Failure: st.failure, CheckedAt: st.checked, CheckTook: st.took, Drain: b.drain.Load(),
 	}
 	s.Ejections, s.Spared, s.Full = b.ejections.Load(), b.spared(st), st.full
-	s.Suspect = st.suspect
+	s.Suspect, s.StickyOnly = st.suspect, b.stickOnly.Load()
 	s.Busy = b.busy(st)
 	f := b.fallsNow()
 	s.Falls, s.BadChecksWhenUp = f.count, f.failedWhenUp

@@ -179,6 +179,8 @@ type BackendConfig struct {
 	Backup bool
 	// Drain lets requests in flight end, and gives the backend no new ones.
 	Drain bool
+	// KeepSticky exempts from Drain the requests that stick to the backend by their cookie (PoolConfig.Sticky).
+	KeepSticky bool
 	// StickyOnly means that the backend gets only requests that stick to it by their cookie
 	// (PoolConfig.Sticky).
 	StickyOnly bool

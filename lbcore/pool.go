@@ -507,8 +507,8 @@ func tiersOf(backends []*Backend, threshold int) (t tiers) {
 		st, healthy := b.status.Load(), b.healthy()
 		t.unchecked = t.unchecked || st.checked.IsZero() && !b.drain.Load()
 		switch {
-		case b.drain.Load():
-		case b.stickOnly.Load():
+		case b.drain.Load() && !b.keepSticky.Load():
+		case b.drain.Load(), b.stickOnly.Load():
 			if healthy {
 				t.stickOnly = append(t.stickOnly, b)
 			}

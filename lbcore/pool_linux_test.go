@@ -973,6 +973,14 @@ func TestBackendsWithOrdersOfTheirOwn(t *testing.T) {
 	if id, _ := who(cookie); id != set[0].ID {
 		t.Errorf("a client of %s goes to %s", set[0].ID, id)
 	}
+	for keep, want := range map[bool]string{true: set[0].ID, false: set[1].ID} {
+		set[0].StickyOnly, set[0].Drain, set[0].KeepSticky = false, true, keep
+		must(t, l.Pool("web").Set(set))
+		fresh, _ := who("")
+		if id, _ := who(cookie); id != want || fresh != set[1].ID {
+			t.Errorf("in a drain with KeepSticky %v, its client goes to %s, and a new one to %s", keep, id, fresh)
+		}
+	}
 	set[0] = lbcore.BackendConfig{ID: "gone", Addr: set[0].Addr}
 	for i := range set[1:] {
 		set[1+i].Unchecked, set[1+i].Backup = true, true

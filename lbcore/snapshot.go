@@ -96,7 +96,8 @@ type BackendSnapshot struct {
 	InReserve bool // the backend is a backup that the pool does not need now, so it gets no requests even if it is up
 	Full      bool // the server refused the last check for having too many connections; with CloseOnDown it stays up
 
-	Drain bool // the backend is set to drain; State shows that only while the backend is healthy
+	Drain      bool // the backend is set to drain; State shows that only while the backend is healthy
+	StickyOnly bool // the backend gets only requests that stick to it, whatever its Weight is
 
 	Suspect bool // the backend is up, but an answer from it is overdue
 	Avoided bool // the backend is suspect, so new requests go to other backends unless they stick to this one

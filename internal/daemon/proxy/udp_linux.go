@@ -190,7 +190,7 @@ func forwards(frontends []settings.Frontend, snapshot lbcore.Snapshot) (all []ip
 				be.Failed = b.State == lbcore.StateDown && b.BadChecks > 0 && !b.CheckedAt.IsZero()
 				be.Spared, be.Replaced = b.Spared, pool.Present != "" && b.ID != pool.Present
 				be.Pending = b.State == lbcore.StateDown && b.CheckedAt.IsZero() && !b.Drain && !be.Replaced
-				passedOver := b.InReserve || b.Avoided || be.Replaced
+				passedOver := b.InReserve || b.Avoided || b.StickyOnly || be.Replaced
 				if b.State == lbcore.StateUp && !passedOver {
 					be.Weight = forwardWeight(b.Weight, b.Share)
 				} else if !b.InReserve && !be.Replaced {
