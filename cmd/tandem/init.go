@@ -38,7 +38,8 @@ in that command works once, and only while init is waiting. Use --invite to get 
 Add --app-port to invite an app server, which gets only the gossip key and an agent.toml.
 
 init installs the systemd unit, its users and /usr/bin/tandem if they are missing. It starts
-nothing, and never overwrites existing settings.`,
+nothing, and never overwrites existing settings. For files that come from a backup,
+--invite --wait 0 does only that.`,
 		Example: `  sudo tandem init
   echo TOKEN | sudo tandem init --join
   sudo tandem init --invite

@@ -25,6 +25,8 @@ func howToStart(socket, root string) string {
 		return "start the balancer" + orSocket
 	case configured(balancer) && hasService:
 		return "start it with 'sudo systemctl start tandem'" + orSocket
+	case configured(balancer) && exists("/run/systemd/system"):
+		return "install its unit with 'sudo tandem init --invite --wait 0', and start it with 'sudo systemctl enable --now tandem'" + orSocket
 	case configured(balancer):
 		return "start it with 'sudo tandem lb --config " + balancer + "'" + orSocket
 	case configured(agent):

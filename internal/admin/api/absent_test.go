@@ -12,6 +12,7 @@ func TestTheWayToStartABalancerFitsTheHost(t *testing.T) {
 	const balancer, agent, unit = "etc/tandem/tandem.toml", "etc/tandem/agent.toml", "lib/systemd/system/tandem.service"
 	for want, files := range map[string]fstest.MapFS{
 		"systemctl start tandem": {balancer: settings, unit: {}, "run/systemd/system": {}},
+		"install its unit":       {balancer: settings, "run/systemd/system": {}},
 		"tandem lb --config":     {balancer: settings, unit: {}},
 		"set up for an agent":    {balancer: comments, agent: settings},
 		"tandem help init":       {balancer: comments, agent: comments},

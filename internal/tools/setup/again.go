@@ -34,6 +34,7 @@ func (s *Setup) checkUnused(ctx context.Context, keys ...string) error {
 	refusal := found[0] + " already exists, and stays as it is"
 	if configured {
 		refusal += "; 'tandem init --invite' gives it to another balancer"
+		refusal += "\nif it comes from a backup, 'sudo tandem init --invite --wait 0" + s.dirFlag() + "' sets up the service for it"
 	}
 	running := s.isInUse(ctx)
 	if running {
