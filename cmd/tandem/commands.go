@@ -33,8 +33,22 @@ until you undo it, and survives restarts if they have a state directory.`
 
 func newDrain() *cobra.Command {
 	return stateCommand("drain", "stop sending new requests to a backend",
-		"Stop sending new requests to a backend, and let open ones finish. Health checks continue.\nThe command does not wait for the drain. Undo it with 'tandem ready'."+presentNote)
+		"Stop sending new requests to a backend, and let open ones finish. Health checks continue.\nUndo it with 'tandem ready'."+drainWaitNote+presentNote)
 }
+
+const drainWaitNote = `
+
+With --wait, the command exits with 0 when every balancer has reported that the backend has no
+open requests, and with 1 after --timeout. The backend drains in both cases.
+
+A drain sends clients with a sticky cookie to other backends, too. To keep their sessions, add
+--idle with the time after which your app ends an unused session. They then stay until the
+backend has had no request for that long.`
+
+const readyWaitNote = `
+
+With --wait, the command exits with 0 when every balancer has reported that the backend is up,
+and with 1 after --timeout. It also waits for an app that has not joined yet.`
 
 const presentNote = "\n\nIn a pool with failback \"all\" or \"never\", the current writer's sessions are closed when\nanother server takes over."
 
@@ -45,7 +59,7 @@ func backendMaint() *cobra.Command {
 
 func newReady() *cobra.Command {
 	return stateCommand("ready", "put a backend or pool back into service",
-		"End a drain or maintenance. The backend gets requests as soon as it is healthy, and keeps\nany weight that you have set. Naming a pool ends only the maintenance of the pool itself.")
+		"End a drain or maintenance. The backend gets requests as soon as it is healthy, and keeps\nany weight that you have set. Naming a pool ends only the maintenance of the pool itself."+readyWaitNote)
 }
 
 func newDismiss() *cobra.Command {
@@ -101,21 +115,34 @@ func eachBackend(names []string, run func(name string) (api.Done, error)) (api.D
 
 // stateCommand creates a command that sets a state of the named backends.
 func stateCommand(state, short, long string) *cobra.Command {
-	return backendCommand(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:     state + " BACKEND…",
 		Short:   short,
 		Args:    cobra.MinimumNArgs(1),
 		Long:    long + backendHelp,
 		Example: fmt.Sprintf("  tandem %s web1\n  tandem %s web/10.0.0.21:3000", state, state),
-	}, func(ctx context.Context, c *api.Client, args []string) (api.Done, error) {
-		return eachBackend(args, func(typed string) (api.Done, error) {
-			name, err := shortname.ResolveBackend(ctx, c, typed)
-			if err != nil {
-				return api.Done{}, err
-			}
-			return c.SetBackend(ctx, api.BackendCommand{Backend: name, State: state})
-		})
+	}
+	var flags waitFlags
+	if state != "maint" {
+		flags.add(cmd, state)
+		cmd.Example += fmt.Sprintf("\n  tandem %s --wait --timeout 1m web1", state)
+	}
+	return backendCommand(cmd, func(ctx context.Context, c *api.Client, args []string) (api.Done, error) {
+		if flags.wait {
+			w := waiter{waitFlags: flags, client: c, progress: cmd.ErrOrStderr()}
+			return w.run(ctx, state, args)
+		}
+		return eachBackend(args, func(typed string) (api.Done, error) { return setState(ctx, c, typed, state) })
 	})
+}
+
+// setState sets the state of the backend that an operator has named.
+func setState(ctx context.Context, c *api.Client, typed, state string) (api.Done, error) {
+	name, err := shortname.ResolveBackend(ctx, c, typed)
+	if err != nil {
+		return api.Done{}, err
+	}
+	return c.SetBackend(ctx, api.BackendCommand{Backend: name, State: state})
 }
 
 func newWeight() *cobra.Command {
@@ -129,31 +156,34 @@ func newWeight() *cobra.Command {
 			_, err := parseWeight(args[1])
 			return err
 		},
-		Long: `Set a backend's weight, from 1 to 256. The default is 100. Use "own" to restore the weight
-from the configuration or the agent.` + backendHelp,
+		Long: `Set a backend's weight, from 0 to 256. The default is 100. With 0, the backend gets only
+requests whose sticky cookie names it. Use "own" to restore the weight from the configuration
+or the agent.` + backendHelp,
 		Example: "  tandem weight web1 50\n  tandem weight web1 own",
 	}, func(ctx context.Context, c *api.Client, args []string) (api.Done, error) {
-		n, err := parseWeight(args[1])
+		command, err := parseWeight(args[1])
 		if err != nil {
 			return api.Done{}, err
 		}
-		name, err := shortname.ResolveBackend(ctx, c, args[0])
-		if err != nil {
+		if command.Backend, err = shortname.ResolveBackend(ctx, c, args[0]); err != nil {
 			return api.Done{}, err
 		}
-		return c.SetBackend(ctx, api.BackendCommand{Backend: name, Weight: &n})
+		return c.SetBackend(ctx, command)
 	})
 }
 
-func parseWeight(s string) (int, error) {
-	if s == "own" {
-		return 0, nil
+// parseWeight returns the command that sets a weight, without its backend.
+func parseWeight(s string) (api.BackendCommand, error) {
+	switch n, err := strconv.Atoi(s); {
+	case s == "own":
+		return api.BackendCommand{Weight: new(0)}, nil
+	case err != nil || n < 0 || n > 256:
+		return api.BackendCommand{}, usage("weight %q: want 0 to 256, or own", s)
+	case n == 0:
+		return api.BackendCommand{ZeroWeight: true}, nil
+	default:
+		return api.BackendCommand{Weight: &n}, nil
 	}
-	n, err := strconv.Atoi(s)
-	if err != nil || n < 1 || n > 256 {
-		return 0, usage("weight %q: want 1 to 256, or own", s)
-	}
-	return n, nil
 }
 
 // backendCommand completes a command about backends.

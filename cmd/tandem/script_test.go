@@ -165,6 +165,9 @@ func setBackend(_ context.Context, o api.BackendCommand) (api.Done, error) {
 	if o.Backend == "web9" {
 		return api.Done{}, &api.Error{Message: "there is no backend \"web9\"", Remedy: "'tandem status' shows all backends"}
 	}
+	if o.ZeroWeight {
+		return api.Done{Message: o.Backend + " in web gets only sticky clients"}, nil
+	}
 	if o.Weight != nil {
 		return api.Done{Message: fmt.Sprintf("%s in web has weight %d", o.Backend, *o.Weight)}, nil
 	}

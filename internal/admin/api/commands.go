@@ -12,15 +12,24 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
+// StickyDrain is the manual state of a backend that drains, but still serves the clients whose sticky cookie names it. It is
+// what HAProxy calls drain. The backend's own state in a status is drain.
+const StickyDrain = "sticky-drain"
+
+// RuntimeSocket is the caller of the commands that come from HAProxy's runtime socket. Stored settings depend on this text.
+const RuntimeSocket = "HAProxy's runtime socket"
+
 // BackendCommand sets a backend's state or weight by hand, on all balancers, until the command is undone.
 type BackendCommand struct {
 	// Backend is the backend's ID or address. The pool's name and a slash may come before it.
 	Backend string `json:"backend"`
-	// State is drain (running requests may end, new ones go elsewhere), maint (as drain, and without health checks) or
-	// ready (neither). Leave it empty to set only other fields.
+	// State is drain (running requests may end, new ones go elsewhere), [StickyDrain], maint (as drain, and without health
+	// checks) or ready (none of these). Leave it empty to set only other fields.
 	State string `json:"state,omitempty"`
 	// Weight is the backend's share of the requests, 1 to 256; 0 restores the configured weight.
 	Weight *int `json:"weight,omitempty"`
+	// ZeroWeight sets the weight 0 in place of Weight: the backend gets only requests whose sticky cookie names it.
+	ZeroWeight bool `json:"zero_weight,omitempty"`
 	// MaxConn limits the requests that run on the backend at once; 0 restores the configured limit.
 	MaxConn *int `json:"maxconn,omitempty"`
 	// Addr is the backend's new address; the zero value restores the configured address.

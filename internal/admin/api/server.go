@@ -186,6 +186,10 @@ const DefaultSocket = "/run/tandem/control.sock"
 // Done is the answer to a successful order.
 type Done struct {
 	Message string `json:"message"` // what was done, as a sentence
+
+	// Pool and Backend say what a BackendCommand has changed. Backend is an ID, or empty for the whole pool.
+	Pool    string `json:"pool,omitempty"`
+	Backend string `json:"backend,omitempty"`
 }
 
 // Error is the body of every answer whose status is not 200.

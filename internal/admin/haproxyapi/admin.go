@@ -18,7 +18,7 @@ const maxForm = 16 << 10
 // actions are HAProxy's actions that Tandem has.
 var actions = map[string]api.BackendCommand{
 	"ready": {State: "ready"}, "enable": {State: "ready"}, "start": {State: "ready"},
-	"drain": {State: "drain"}, "stop": {State: "drain"},
+	"drain": {State: api.StickyDrain}, "stop": {State: api.StickyDrain},
 	"maint": {State: "maint"}, "disable": {State: "maint"},
 	"shutdown": {Close: true},
 }

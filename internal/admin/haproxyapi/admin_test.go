@@ -61,7 +61,7 @@ func TestOnlyAnAdminOnThePageItselfChangesAServer(t *testing.T) {
 		if w.Code == http.StatusUnauthorized {
 			got = "401"
 		}
-		changed := len(done) == 1 && done[0].Backend == "web/a" && done[0].State == "drain"
+		changed := len(done) == 1 && done[0].Backend == "web/a" && done[0].State == api.StickyDrain
 		if got != c.want || changed != strings.HasSuffix(c.want, "DONE") || strings.Contains(ask("GET").Body.String(), "<button") != c.buttons {
 			t.Errorf("%+v: %s, %+v", c, got, done)
 		}

@@ -43,14 +43,6 @@ type refusal string
 
 func (r refusal) Error() string { return string(r) }
 
-// The authors of commands, as 'tandem status' shows them. Tandem has no weight 0, and drains such a server. To HAProxy
-// weight and state are independent, so the author says which of them keeps the server out.
-const (
-	caller         = "HAProxy's runtime socket"
-	callerOfWeight = "HAProxy's runtime socket, by weight 0"
-	callerOfBoth   = "HAProxy's runtime socket, also by weight 0"
-)
-
 // Do runs one line, which may contain several commands separated by ";".
 func (a *API) Do(ctx context.Context, line string) string { return a.do(ctx, new(session), line) }
 
@@ -62,7 +54,7 @@ type session struct {
 }
 
 func (a *API) do(ctx context.Context, s *session, line string) string {
-	ctx = api.WithCaller(ctx, caller)
+	ctx = api.WithCaller(ctx, api.RuntimeSocket)
 	var out strings.Builder
 	for command := range strings.SplitSeq(line, ";") {
 		words := strings.Fields(command)
@@ -117,7 +109,7 @@ const help = `These of HAProxy's commands are known here:
   get weight <backend>/<server>           : a server's weight
   set weight <backend>/<server> <n>       : the same as set server ... weight
   set server <backend>/<server> state <s> : ready, drain or maint
-  set server <backend>/<server> weight <n>: 1 to 256, a share of its own as 50%, or 0: drained until the next weight
+  set server <backend>/<server> weight <n>: 0 to 256, or a share of its own as 50%
   set server <backend>/<server> addr <ip> [port <port>]: where it is to be found
   set maxconn server <backend>/<server> <n>: requests that it may have under way
   set maxconn frontend <frontend> <n>     : connections that it may have on this balancer, until a reload changes something
@@ -160,10 +152,11 @@ func (a *API) command(ctx context.Context, w []string) (string, error) {
 	case is("set", "server") && len(w) == 5 && w[3] == "weight":
 		return a.weight(ctx, w[2], w[4])
 	case is("set", "server") && len(w) == 5 && w[3] == "state":
-		if !slices.Contains([]string{"ready", "drain", "maint"}, w[4]) {
+		state, known := map[string]string{"ready": "ready", "drain": api.StickyDrain, "maint": "maint"}[w[4]]
+		if !known {
 			return "", refusal("'set server <srv> state' expects 'ready', 'drain' and 'maint'.")
 		}
-		return a.state(ctx, w[2], w[4])
+		return a.state(ctx, w[2], state)
 	case is("set", "server") && len(w) > 3 && w[3] == "addr":
 		return a.move(ctx, w[2], w[4:])
 	case is("set", "maxconn", "server") && len(w) > 3:
@@ -241,19 +234,7 @@ func (a *API) server(name string) (b status.Backend, id string, err error) {
 }
 
 func (a *API) state(ctx context.Context, name, state string) (string, error) {
-	switch b, _, err := a.server(name); {
-	case err != nil:
-		return "", err
-	case !setToZero(b):
-		return a.stateBy(ctx, caller, name, state)
-	case state == "ready":
-		return a.stateBy(ctx, callerOfWeight, name, "drain")
-	}
-	return a.stateBy(ctx, callerOfBoth, name, state)
-}
-
-func (a *API) stateBy(ctx context.Context, who, name, state string) (string, error) {
-	return a.setBackend(api.WithCaller(ctx, who), name, api.BackendCommand{State: state})
+	return a.setBackend(ctx, name, api.BackendCommand{State: state})
 }
 
 // setBackend runs one command for the named server.
@@ -341,7 +322,7 @@ func (a *API) move(ctx context.Context, name string, w []string) (string, error)
 
 // weight expects a weight, or a percentage of the server's own weight.
 func (a *API) weight(ctx context.Context, name, value string) (string, error) {
-	b, id, err := a.server(name)
+	b, _, err := a.server(name)
 	if err != nil {
 		return "", err
 	}
@@ -350,24 +331,13 @@ func (a *API) weight(ctx context.Context, name, value string) (string, error) {
 	if percent && n > 0 {
 		n = min(ownWeight(b)*min(n, 25600)/100, 256)
 	}
-	out := b.Override != nil && b.Override.State != ""
 	switch {
 	case err != nil || n < 0 || n > 256:
 		return "", refusal("Absolute weight can only be between 0 and 256 inclusive.")
-	case n == 0 && drainedByWeight(b):
-		return "", nil
-	case n == 0 && out: // it stays out, without a time limit, and the next weight does not change that
-		return a.stateBy(ctx, callerOfBoth, name, string(b.Override.State))
 	case n == 0:
-		return a.stateBy(ctx, callerOfWeight, name, "drain")
+		return a.setBackend(ctx, name, api.BackendCommand{ZeroWeight: true})
 	}
-	if _, err = a.SetBackend(ctx, api.BackendCommand{Backend: id, Weight: &n}); err != nil || !setToZero(b) {
-		return "", err
-	}
-	if drainedByWeight(b) {
-		return a.stateBy(ctx, caller, name, "ready")
-	}
-	return a.stateBy(ctx, caller, name, string(b.Override.State))
+	return a.setBackend(ctx, name, api.BackendCommand{Weight: &n})
 }
 
 // ownWeight returns the weight that the server has without overrides.
@@ -384,19 +354,10 @@ func ownWeight(b status.Backend) int {
 // weightOf returns the server's present weight, which for HAProxy may be 0.
 func weightOf(b status.Backend) int {
 	overridden := b.Override != nil && b.Override.Weight > 0
-	if setToZero(b) || b.ZeroWeight && !overridden {
+	if b.ZeroWeight && !overridden {
 		return 0
 	}
 	return b.Weight
-}
-
-func drainedByWeight(b status.Backend) bool { return keptOutBy(b, callerOfWeight) }
-
-func setToZero(b status.Backend) bool { return keptOutBy(b, callerOfWeight, callerOfBoth) }
-
-// keptOutBy reports whether one of these authors has given b a state.
-func keptOutBy(b status.Backend, authors ...string) bool {
-	return b.Override != nil && b.Override.State != "" && slices.Contains(authors, b.Override.Who)
 }
 
 // Bounds of the runtime socket.

@@ -87,6 +87,9 @@ func TestHAProxyCommandsBecomeBackendCommands(t *testing.T) {
 		if o.Weight != nil {
 			what = strings.Repeat("i", *o.Weight/10)
 		}
+		if o.ZeroWeight {
+			what = "weight 0"
+		}
 		if o.MaxConn != nil {
 			what = fmt.Sprint("maxconn ", *o.MaxConn)
 		}
@@ -119,10 +122,10 @@ func TestHAProxyCommandsBecomeBackendCommands(t *testing.T) {
 		{"set maxconn frontend", "A frontend name is expected.\n\n", ""},
 		{"disable server web/one", "\n", "web/static 10.0.0.1:80 maint"},
 		{"enable server web/10.0.0.2:80", "\n", "web/static 10.0.0.2:80 ready"},
-		{"set server web/one state drain", "\n", "web/static 10.0.0.1:80 drain"},
+		{"set server web/one state drain", "\n", "web/static 10.0.0.1:80 sticky-drain"},
 		{"set server web/one weight 50%", "\n", "web/static 10.0.0.1:80 iiiii"},
 		{"set weight web/one 20", "\n", "web/static 10.0.0.1:80 ii"},
-		{"set weight web/one 0", "\n", "web/static 10.0.0.1:80 drain"},
+		{"set weight web/one 0", "\n", "web/static 10.0.0.1:80 weight 0"},
 		{"set server web/web3 state maint", "not that one\n\n", "web/web3 maint"},
 		{"set server web/one state gone", "'set server <srv> state' expects 'ready', 'drain' and 'maint'.\n\n", ""},
 		{"set weight web/one 300", "Absolute weight can only be between 0 and 256 inclusive.\n\n", ""},
@@ -162,7 +165,7 @@ func TestHAProxyCommandsBecomeBackendCommands(t *testing.T) {
 	}
 }
 
-func TestTheNextWeightEndsADrainByWeightZeroAndNoOther(t *testing.T) {
+func TestWeightAndStateAreIndependent(t *testing.T) {
 	for _, c := range []struct {
 		say    string
 		state  string // of the server, at the end
@@ -172,7 +175,7 @@ func TestTheNextWeightEndsADrainByWeightZeroAndNoOther(t *testing.T) {
 		{"set weight web/one 0; set weight web/one 0; set weight web/one 50%", "up", 50},
 		{"set weight web/one 50%; set weight web/one 100%", "up", 100},
 		{"set weight web/one 20; set weight web/one 200%", "up", 200},
-		{"disable server web/one; set weight web/one 0; enable server web/one", "drain", 100},
+		{"disable server web/one; set weight web/one 0; enable server web/one", "up", 0},
 		{"set weight web/one 0; disable server web/one; enable server web/one; set weight web/one 5", "up", 5},
 		{"set weight web/one 0; disable server web/one; set weight web/one 5; enable server web/one", "up", 5},
 		{"set weight web/one 256%", "up", 256},
@@ -187,10 +190,14 @@ func TestTheNextWeightEndsADrainByWeightZeroAndNoOther(t *testing.T) {
 			if b.Override != nil {
 				by = *b.Override
 			}
-			if by.Who = api.Caller(ctx); o.Weight != nil {
+			if by.Who = api.Caller(ctx); o.ZeroWeight {
+				by.Weight, b.Weight = 0, 0
+			} else if o.Weight != nil {
 				by.Weight, b.Weight = *o.Weight, *o.Weight
 			} else if b.State, by.State = status.BackendState(o.State), status.BackendState(o.State); o.State == "ready" {
 				b.State, by.State = "up", ""
+			} else if o.State == api.StickyDrain {
+				b.State = status.BackendDrain
 			}
 			b.Override = &by
 			return api.Done{}, nil

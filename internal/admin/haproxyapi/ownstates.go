@@ -3,6 +3,7 @@ package haproxyapi
 import (
 	"sync"
 
+	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
@@ -10,7 +11,7 @@ import (
 //
 // Two HAProxies have a state each, and Tandem's balancers share one. A playbook tells each balancer to drain a server, waits
 // for DRAIN without sessions, and then sets MAINT. The backup has no sessions, and is done first. The active must go on
-// showing DRAIN, or its task would wait for ever. Both states keep new requests away, so nothing is hidden that matters.
+// showing DRAIN, or its task would wait for ever. Both states keep new clients away, so nothing is hidden that matters.
 type ownStates struct {
 	mu   sync.Mutex
 	told map[string]status.BackendState // by POOL/ID
@@ -23,7 +24,7 @@ func (o *ownStates) set(id string, state status.BackendState) {
 		o.told = map[string]status.BackendState{}
 	}
 	delete(o.told, id)
-	if state == status.BackendDrain || state == status.BackendMaint {
+	if state == api.StickyDrain || state == status.BackendMaint {
 		o.told[id] = state
 	}
 }
@@ -36,13 +37,17 @@ func (o *ownStates) view(read func() status.Status) status.Status {
 	for _, p := range s.Pools {
 		for i := range p.Backends {
 			b := &p.Backends[i]
-			if !keptOutBy(*b, caller, callerOfBoth) {
+			if b.Override == nil || b.Override.State == "" || b.Override.Who != api.RuntimeSocket {
 				continue
 			}
 			id := p.Name + "/" + b.ID
 			if told, ok := o.told[id]; ok {
 				kept[id] = told
-				if told != b.Override.State {
+				switch told {
+				case b.Override.State:
+				case api.StickyDrain:
+					b.State = status.BackendDrain
+				default:
 					b.State = told
 				}
 			}

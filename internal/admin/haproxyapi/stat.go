@@ -307,9 +307,6 @@ func seconds(d time.Duration) uint64 { return uint64(max(d, 0) / time.Second) }
 
 // serverStatus returns HAProxy's word for a backend's state.
 func serverStatus(b status.Backend) string {
-	if b.State == status.BackendDrain && drainedByWeight(b) {
-		b.State = status.BackendUp
-	}
 	switch {
 	case b.State == status.BackendUp && b.Checks == 0:
 		return statusUnchecked

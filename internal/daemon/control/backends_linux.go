@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
@@ -17,26 +18,47 @@ func (p *Process) setBackend(ctx context.Context, o api.BackendCommand) (api.Don
 		if o.Dismiss {
 			return p.dismiss(ctx, o.Backend)
 		}
-		change, err := p.changeBackend(o, api.Caller(ctx))
+		target, err := p.target(o.Backend)
 		if err != nil {
 			return api.Done{}, err
 		}
-		return api.Done{Message: p.syncer.Push(ctx, change)}, nil
+		change, err := p.overrides.Change(o, api.Caller(ctx), target)
+		if err != nil {
+			return api.Done{}, err
+		}
+		chans.Wake(p.listsStale)
+		done := api.Done{Message: p.syncer.Push(ctx, change), Pool: target.Pool}
+		if target.Backend.ID != overrides.WholePool {
+			done.Backend = target.Backend.ID
+		}
+		return done, nil
 	})
 }
 
-// changeBackend runs the command on this balancer.
-func (p *Process) changeBackend(o api.BackendCommand, who string) (overrides.Change, error) {
-	seen := p.observed.snapshot()
-	known, pool, b, err := p.pools.find(o.Backend)
+// target finds the backend that a command names.
+func (p *Process) target(name string) (overrides.Target, error) {
+	known, pool, b, err := p.pools.find(name)
 	if err != nil {
-		return overrides.Change{}, err
+		return overrides.Target{}, err
 	}
-	change, err := p.overrides.Change(o, who, overrides.Target{Lists: known, Pool: pool, Backend: b, Present: seen.isPresent(pool, b.ID)})
-	if err == nil {
-		chans.Wake(p.listsStale)
+	seen := p.observed.snapshot()
+	return overrides.Target{Lists: known, Pool: pool, Backend: b, Present: seen.isPresent(pool, b.ID), Down: seen.down(pool)}, nil
+}
+
+// down returns the IDs of a pool's backends that the newest proxy has checked and found down.
+func (p snapshot) down(pool string) map[string]bool {
+	if p.proxy == nil {
+		return nil
 	}
-	return change, err
+	ids := map[string]bool{}
+	for _, one := range p.proxy.Pools {
+		for _, b := range one.Backends {
+			if one.Name == pool && b.State == status.BackendDown && !b.CheckedAt.IsZero() {
+				ids[b.ID] = true
+			}
+		}
+	}
+	return ids
 }
 
 // describeCommand names a command for the timeline.
@@ -45,7 +67,11 @@ func describeCommand(o api.BackendCommand) string {
 		return "dismiss"
 	}
 	var words []string
-	if o.Weight != nil {
+	if o.ZeroWeight {
+		words = append(words, "weight 0")
+	} else if o.Weight != nil && *o.Weight == 0 {
+		words = append(words, "weight own")
+	} else if o.Weight != nil {
 		words = append(words, fmt.Sprintf("weight %d", *o.Weight))
 	}
 	if o.MaxConn != nil {

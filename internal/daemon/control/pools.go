@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
@@ -420,7 +421,12 @@ func addIdleReasons(s *status.Status) {
 func usedInPanic(b *status.Backend) bool {
 	drained := b.Override != nil && b.Override.State != ""
 	failsChecks := b.State == status.BackendDown && !b.CheckedAt.IsZero()
-	return failsChecks && !drained && !b.Backup && !b.Avoided
+	return failsChecks && !drained && !hasZeroWeight(*b) && !b.Backup && !b.Avoided
+}
+
+// hasZeroWeight reports whether the file or an operator has given b the weight 0.
+func hasZeroWeight(b status.Backend) bool {
+	return b.Weight == 0 && (b.ZeroWeight || b.Override != nil)
 }
 
 // idleReason returns why a backend gets no new requests; "" if it may get some.
@@ -432,12 +438,16 @@ func idleReason(b status.Backend) string {
 	switch {
 	case b.State == status.BackendMaint:
 		return "It was put into maintenance by hand, " + by + "."
+	case b.State == status.BackendDrain && by != "" && b.Override.State == api.StickyDrain:
+		return "It was drained by hand, " + by + ", but clients with its sticky cookie stay."
 	case b.State == status.BackendDrain && by != "":
 		return "It was drained by hand, " + by + "."
 	case b.State == status.BackendDrain && b.Orphan != nil:
 		return b.Orphan.Explain()
 	case b.State == status.BackendDrain:
 		return "Its agent drains it, as it does before it stops the app or ends itself."
+	case b.State == status.BackendUp && hasZeroWeight(b):
+		return "Its weight is 0, so it gets only requests whose sticky cookie names it."
 	case b.Avoided && b.Reason != "":
 		return "Its last check has failed (" + b.Reason + "), so other backends get the new requests that do not stick to it."
 	case b.Avoided:

@@ -3,6 +3,7 @@ package shortname
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"regexp"
@@ -35,6 +36,9 @@ func isShortFor(short, name string) bool {
 	}
 }
 
+// ErrUnknown says that a word fits no name. Its text is the beginning of a sentence.
+var ErrUnknown = errors.New("there is no")
+
 // one returns the only match, or an error that says what to type instead.
 func one(what, typed string, fit, all []string) (string, error) {
 	slices.Sort(fit)
@@ -46,7 +50,7 @@ func one(what, typed string, fit, all []string) (string, error) {
 		if len(known) > many && config.Nearest(typed, known) == "" {
 			hint = ""
 		}
-		return "", fmt.Errorf("there is no %s %q; %s", what, typed, strings.TrimSpace(hint+" 'tandem status --verbose' shows all"))
+		return "", fmt.Errorf("%w %s %q; %s", ErrUnknown, what, typed, strings.TrimSpace(hint+" 'tandem status --verbose' shows all"))
 	case 1:
 		return fit[0], nil
 	}

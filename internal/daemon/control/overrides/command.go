@@ -22,23 +22,27 @@ type Change struct {
 type Target struct {
 	Lists   *ipc.Pools // all pools, before the overrides
 	Pool    string
-	Backend ipc.Backend // its ID may be WholePool
-	Present bool        // it is the present server of its pool
+	Backend ipc.Backend     // its ID may be WholePool
+	Present bool            // it is the present server of its pool
+	Down    map[string]bool // the IDs of the pool's backends that are not healthy
 }
 
 // Change runs a command of the operator who.
 func (s *Store) Change(o api.BackendCommand, who string, t Target) (Change, error) {
 	var did string
 	changed, err := s.update(t.Pool, t.Backend.ID, func(h *Override) (err error) {
-		if h.State == "" || o.State != "" { // otherwise it stays known who has taken the backend out
-			h.Who, h.Node = who, s.node
+		now := h.service()
+		setsWeight := o.ZeroWeight || o.Weight != nil
+		if o.State != "" || now.State == "" && (setsWeight || !now.ZeroWeight) { // otherwise it stays known who has taken the backend out
+			now.Who, h.Node = who, s.node
 		}
 		h.Place = newAtlas(t.Lists, table{h.key(): *h}).placeOf(h.key())
 		if t.Backend.ID == WholePool {
+			h.setService(now)
 			did, err = h.changePool(o)
 			return err
 		}
-		changes, err := h.change(o, t.Backend)
+		changes, err := h.change(o, t.Backend, now)
 		did = fmt.Sprintf("%s in %s %s", o.Backend, t.Pool, strings.Join(changes, ", and "))
 		return err
 	})
@@ -58,12 +62,15 @@ func (s *Store) consequences(o api.BackendCommand, changed Override, t Target) (
 	case changed.State == "":
 		return ""
 	}
-	if o.State != "" && t.Present {
+	switch {
+	case o.State == stateReady:
+		text = "; it keeps the weight 0 until you set another"
+	case (o.State != "" || o.ZeroWeight) && t.Present:
 		text = "; it was the present server, so its sessions end as soon as another server is up to take over"
 	}
 	for _, l := range t.Lists.Pools {
-		if l.Name == t.Pool && !s.anyServes(l) {
-			text += "; no backend of this pool is left that gets requests"
+		if l.Name == t.Pool && !s.anyServes(l, t.Down) {
+			text += "; no backend of this pool is left that is up and takes new clients"
 		}
 	}
 	return text
@@ -84,15 +91,21 @@ func (h *Override) changePool(o api.BackendCommand) (did string, err error) {
 	return "", &api.Error{Message: "only maint and ready apply to a whole pool", Remedy: "name a backend, as in 'tandem status --verbose'"}
 }
 
-// change runs a command about the backend b, and says what is new about b.
-func (h *Override) change(o api.BackendCommand, b ipc.Backend) (changes []string, err error) {
+// change runs a command about the backend b, and says what is new about b. s is h's service with the command's author.
+func (h *Override) change(o api.BackendCommand, b ipc.Backend, s service) (changes []string, err error) {
 	add := func(format string, args ...any) { changes = append(changes, fmt.Sprintf(format, args...)) }
-	if w := o.Weight; w != nil {
-		if *w < 0 || *w > membership.MaxWeight {
-			return nil, &api.Error{Message: fmt.Sprintf("weight %d: want 1 to %d, or 0 for its own", *w, membership.MaxWeight)}
+	if o.ZeroWeight || o.Weight != nil {
+		if h.Weight, s.ZeroWeight = 0, o.ZeroWeight; !o.ZeroWeight {
+			h.Weight = *o.Weight
 		}
-		h.Weight = *w
-		add("has weight %d", cmp.Or(h.Weight, b.Weight))
+		switch {
+		case h.Weight < 0 || h.Weight > membership.MaxWeight:
+			return nil, &api.Error{Message: fmt.Sprintf("weight %d: want 1 to %d, or 0 for its own", h.Weight, membership.MaxWeight)}
+		case s.ZeroWeight || b.StickyOnly && h.Weight == 0:
+			add("has weight 0: it gets only requests whose sticky cookie names it")
+		default:
+			add("has weight %d", cmp.Or(h.Weight, b.Weight))
+		}
 	}
 	if n := o.MaxConn; n != nil {
 		if *n < 0 || *n > maxOverrideConns {
@@ -120,20 +133,23 @@ func (h *Override) change(o api.BackendCommand, b ipc.Backend) (changes []string
 	}
 	switch o.State {
 	case stateReady:
-		h.State, h.Until = "", time.Time{}
+		s.State, h.Until = "", time.Time{}
 		add("gets requests again when it is up")
 	case stateDrain:
-		h.State, h.Until = stateDrain, time.Time{}
+		s.State, h.Until = stateDrain, time.Time{}
 		add("drains: it gets no new requests")
+	case api.StickyDrain:
+		s.State, h.Until = api.StickyDrain, time.Time{}
+		add("drains: it gets only requests whose sticky cookie names it")
 	case stateMaint:
-		h.State, h.Until = stateMaint, time.Time{}
+		s.State, h.Until = stateMaint, time.Time{}
 		add("is in maintenance: it gets no new requests and is not checked")
 	default:
 		if o.State != "" || len(changes) == 0 {
 			return nil, &api.Error{Message: fmt.Sprintf("unknown backend state %q: want ready, drain or maint", o.State)}
 		}
 	}
-	if o.For > 0 && h.State != "" {
+	if h.setService(s); o.For > 0 && s.State != "" {
 		h.Until = time.Now().Add(o.For)
 		changes[len(changes)-1] += fmt.Sprintf(", for %v", o.For)
 	}

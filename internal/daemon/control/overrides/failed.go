@@ -181,7 +181,7 @@ func (hs table) markFailures(marks []Override, members []membership.Member, node
 func (hs table) failedApps(members []membership.Member, lists *ipc.Pools) (all []status.FailedApp) {
 	var listed map[overrideKey]bool
 	for _, h := range hs {
-		if h.Failed == nil || accountedFor(members, h.app()) || hs.of(h.Pool, h.app()).State != "" {
+		if h.Failed == nil || accountedFor(members, h.app()) || hs.of(h.Pool, h.app()).service().State != "" {
 			continue
 		}
 		if listed == nil && lists != nil {

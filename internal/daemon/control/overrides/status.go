@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/membership"
@@ -55,14 +56,18 @@ func addOverrides(s *status.Status, hs table, known *ipc.Pools) {
 			if h.undone() {
 				continue
 			}
-			switch h.State {
+			by := h.service()
+			switch by.State {
 			case stateMaint:
 				pool.Backends[at].State, pool.Backends[at].Reason = stateMaint, ""
 				pool.Backends[at].Since = h.At
-			case stateDrain:
+			case stateDrain, api.StickyDrain:
 				pool.Backends[at].Since = h.At
 			}
-			pool.Backends[at].Override = &status.Override{State: status.BackendState(h.State), Weight: h.Weight, MaxConn: h.MaxConn, Addr: h.Addr, OwnWeight: b.Weight, Who: h.Who, Node: h.Node, At: h.At}
+			if by.ZeroWeight { // the proxy may not have reported it yet
+				pool.Backends[at].Weight, pool.Backends[at].Share = 0, 0
+			}
+			pool.Backends[at].Override = &status.Override{State: status.BackendState(by.State), Weight: h.Weight, MaxConn: h.MaxConn, Addr: h.Addr, OwnWeight: b.Weight, Who: by.Who, Node: h.Node, At: h.At}
 		}
 	}
 }

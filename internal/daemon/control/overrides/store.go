@@ -115,11 +115,15 @@ func (s *Store) update(pool, backend string, change func(*Override) error) (Over
 	return s.all[o.key()], nil
 }
 
-// anyServes reports whether a backend of the pool still gets requests.
-func (s *Store) anyServes(pool ipc.PoolBackends) bool {
+// anyServes reports whether a backend of the pool is up and takes new clients.
+func (s *Store) anyServes(pool ipc.PoolBackends, down map[string]bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.ContainsFunc(pool.Backends, func(b ipc.Backend) bool { return !b.Drain && s.all.of(pool.Name, b.ID).State == "" })
+	return slices.ContainsFunc(pool.Backends, func(b ipc.Backend) bool {
+		h := s.all.of(pool.Name, b.ID)
+		b = h.applyTo(b)
+		return h.State != stateMaint && !b.Drain && !b.StickyOnly && !down[b.ID]
+	})
 }
 
 func (s *Store) inMaintenance(pool string) bool {

@@ -115,7 +115,7 @@ func TestAFileOfOverridesThatIsEmptyOrCutShowsInTheStatus(t *testing.T) {
 	}
 }
 
-// HAProxy's socket relies on it: the next weight ends a drain by weight 0, also if connections were closed in between.
+// The author says which kind of drain it is, so a command that closes connections must not replace it.
 func TestItStaysKnownWhoHasTakenABackendOut(t *testing.T) {
 	s, n := quietStore(), 7
 	for _, o := range []struct {
@@ -191,7 +191,7 @@ func TestACommandNamesItsConsequences(t *testing.T) {
 		target Target
 		want   string
 	}{
-		{stateDrain, present, "new requests; it was the present server, so its sessions end as soon as another server is up to take over; no backend of this pool is left that gets requests"},
+		{stateDrain, present, "new requests; it was the present server, so its sessions end as soon as another server is up to take over; no backend of this pool is left that is up and takes new clients"},
 		{stateReady, present, "a in web gets requests again when it is up"},
 		{stateMaint, pool, "new TCP connections are closed"},
 		{stateReady, backendA, "when it is up; the whole pool is in maintenance until 'tandem ready web'"},

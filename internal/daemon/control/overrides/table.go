@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
@@ -42,7 +43,7 @@ const (
 type Override struct {
 	Pool    string         `json:"pool"`
 	Backend string         `json:"backend"`
-	State   string         `json:"state,omitempty"`   // drain or maint; "": no manual state
+	State   string         `json:"state,omitempty"`   // drain, maint or ""; read it with Who, as service.go does
 	Weight  int            `json:"weight,omitempty"`  // 0: the configured weight
 	MaxConn int            `json:"maxconn,omitempty"` // 0: the configured limit
 	Addr    netip.AddrPort `json:"addr,omitzero"`     // zero: the configured address
@@ -86,7 +87,8 @@ type table map[overrideKey]Override
 func (hs table) of(pool, backend string) Override {
 	h := hs[overrideKey{pool, backend}]
 	if all := hs[overrideKey{pool, WholePool}]; all.State == stateMaint {
-		h.State, h.Who, h.Node, h.At = stateMaint, all.Who, all.Node, all.At
+		h.setService(service{State: stateMaint, ZeroWeight: h.service().ZeroWeight, Who: all.Who})
+		h.Node, h.At = all.Node, all.At
 	}
 	return h
 }
@@ -202,7 +204,9 @@ func (hs table) expire(now time.Time) {
 	maps.DeleteFunc(hs, func(_ overrideKey, h Override) bool { return h.obsolete(now) })
 	for key, h := range hs {
 		if !h.Until.IsZero() && now.After(h.Until) {
-			h.State, h.Until = "", time.Time{}
+			s := h.service()
+			s.State, h.Until = "", time.Time{}
+			h.setService(s)
 			hs[key] = h
 		}
 	}
@@ -241,6 +245,19 @@ func (hs table) list() []Override {
 	})
 }
 
+// applyTo returns b with these settings. Maintenance is not among them, since b has no field for it.
+func (h Override) applyTo(b ipc.Backend) ipc.Backend {
+	if h.Addr.IsValid() {
+		b.Addr = h.Addr
+	}
+	s := h.service()
+	b.Weight, b.MaxConn, b.Closed = cmp.Or(h.Weight, b.Weight), cmp.Or(h.MaxConn, b.MaxConn), h.Closed
+	b.StickyOnly = s.ZeroWeight || b.StickyOnly && h.Weight == 0 // it stands for the weight 0
+	b.KeepSticky = s.State == api.StickyDrain && !b.Drain        // an agent that drains its app is about to stop it
+	b.Drain = b.Drain || s.State == stateDrain || s.State == api.StickyDrain
+	return b
+}
+
 // apply returns the lists with the operators' settings. Backends that drain are marked, those in maintenance are listed
 // apart, and weights are changed.
 func (hs table) apply(lists *ipc.Pools) *ipc.Pools {
@@ -251,18 +268,11 @@ func (hs table) apply(lists *ipc.Pools) *ipc.Pools {
 	for _, pool := range lists.Pools {
 		backends := make([]ipc.Backend, 0, len(pool.Backends))
 		for _, b := range pool.Backends {
-			h := hs.of(pool.Name, b.ID)
-			if h.Addr.IsValid() {
-				b.Addr = h.Addr
+			if h := hs.of(pool.Name, b.ID); h.State == stateMaint {
+				pool.Maint = append(pool.Maint, h.applyTo(b))
+			} else {
+				backends = append(backends, h.applyTo(b))
 			}
-			b.Weight, b.MaxConn, b.Closed = cmp.Or(h.Weight, b.Weight), cmp.Or(h.MaxConn, b.MaxConn), h.Closed
-			b.StickyOnly = b.StickyOnly && h.Weight == 0 // it stands for the weight 0
-			if h.State == stateMaint {
-				pool.Maint = append(pool.Maint, b)
-				continue
-			}
-			b.Drain = b.Drain || h.State == stateDrain
-			backends = append(backends, b)
 		}
 		pool.Backends, pool.InMaintenance = backends, hs[overrideKey{pool.Name, WholePool}].State == stateMaint
 		out.Pools = append(out.Pools, pool)

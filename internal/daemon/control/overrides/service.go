@@ -1,0 +1,56 @@
+package overrides
+
+import (
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/admin/api"
+)
+
+// service says how far operators have taken a backend out of service.
+type service struct {
+	State      string // drain, sticky-drain or maint; "": no manual state
+	ZeroWeight bool
+	Who        string
+}
+
+// Release 1.6 knows neither a sticky drain nor the weight 0. It drops an override with an unknown state, and loses unknown
+// fields when it stores one or passes it on. So both are written as a drain, which keeps new clients away there too, and these
+// endings of the author tell them apart. The runtime socket of 1.6 reads and writes the first two.
+const (
+	onlyZeroWeight = ", by weight 0"
+	alsoZeroWeight = ", also by weight 0"
+	exceptSticky   = ", except for sticky clients" // the runtime socket's drains are sticky without it
+)
+
+// service reads the fields State and Who.
+func (h Override) service() service {
+	who, only := strings.CutSuffix(h.Who, onlyZeroWeight)
+	who, also := strings.CutSuffix(who, alsoZeroWeight)
+	who, sticky := strings.CutSuffix(who, exceptSticky)
+	s := service{State: h.State, ZeroWeight: h.State != "" && (only || also), Who: who}
+	switch {
+	case h.State != stateDrain:
+	case only:
+		s.State = ""
+	case sticky || who == api.RuntimeSocket:
+		s.State = api.StickyDrain
+	}
+	return s
+}
+
+// setService writes the fields State and Who.
+func (h *Override) setService(s service) {
+	ending := ""
+	if h.State = s.State; s.State == api.StickyDrain {
+		if h.State = stateDrain; s.Who != api.RuntimeSocket {
+			ending = exceptSticky
+		}
+	}
+	switch {
+	case s.ZeroWeight && s.State == "":
+		h.State, ending = stateDrain, onlyZeroWeight
+	case s.ZeroWeight:
+		ending += alsoZeroWeight
+	}
+	h.Who = strings.ToValidUTF8(s.Who[:min(len(s.Who), maxNameLen-len(ending))], "") + ending
+}
