@@ -22,6 +22,7 @@ func TestForwardedBackendsStartSlowlyInSteps(t *testing.T) {
 		"half way":            {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 50}, 50},
 		"of little weight":    {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 1, Share: 1}, 1},
 		"of no weight":        {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 0, Share: 1}, 0},
+		"of the weight 0":     {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 100, StickyOnly: true}, 0},
 		"drains":              {lbcore.BackendSnapshot{State: lbcore.StateDrain, Weight: 100, Share: 100}, 0},
 		"a backup that rests": {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 100, Backup: true, InReserve: true}, 0},
 		"a backup that works": {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 100, Backup: true}, 100},

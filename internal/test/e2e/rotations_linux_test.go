@@ -1,13 +1,11 @@
 package e2e
 
 import (
+	"encoding/json"
 	"fmt"
 	"path/filepath"
 	"syscall"
 	"testing"
-
-	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/membership"
 )
 
 func TestAnAgentIsRestartedDuringItsSecondRotationOfTheGossipKey(t *testing.T) {
@@ -20,15 +18,15 @@ func TestAnAgentIsRestartedDuringItsSecondRotationOfTheGossipKey(t *testing.T) {
 	}
 	s.startLB("lb1")
 	start()
-	first, err := config.ReadKeys("FILE", file)
-	s.must(err)
+	var listed struct{ Holders []struct{ Keys []string } }
+	s.must(json.Unmarshal([]byte(s.run("lb1", "keys", "list", "--json")), &listed))
 	rotate := func(to byte) {
 		s.run("lb1", "keys", "add", s.keyFile("new.key", key(to)))
 		s.run("lb1", "keys", "use", fingerprintOf(to))
 	}
 	rotate('o')
 	write(t, file, key('o')+"\n")
-	s.run("lb1", "keys", "remove", membership.Fingerprints(first)[0])
+	s.run("lb1", "keys", "remove", listed.Holders[0].Keys[0])
 	rotate('n')
 	s.signal("web1", syscall.SIGTERM)
 	s.must(s.ended("web1"))

@@ -43,7 +43,7 @@ const (
 type Override struct {
 	Pool    string         `json:"pool"`
 	Backend string         `json:"backend"`
-	State   string         `json:"state,omitempty"`   // drain, maint or ""; read it with Who, as service.go does
+	State   string         `json:"state,omitempty"`   // drain, maint or ""; read it with Who, as stored.go does
 	Weight  int            `json:"weight,omitempty"`  // 0: the configured weight
 	MaxConn int            `json:"maxconn,omitempty"` // 0: the configured limit
 	Addr    netip.AddrPort `json:"addr,omitzero"`     // zero: the configured address
