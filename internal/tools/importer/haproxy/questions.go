@@ -5,10 +5,10 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net/netip"
-	"regexp/syntax"
 	"slices"
 	"strings"
 
+	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 	"github.com/tandem-lb/tandem/internal/sys/netlist"
 	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
@@ -233,7 +233,7 @@ func (n *conditionValues) add(read reader, w []string) {
 		text := p
 		switch s.how {
 		case "reg":
-			text = example(p)
+			text = lazyregexp.Example(p)
 		case "dom":
 			text = phrase.Either(isHost, "some."+strings.Trim(p, "."), "/"+p)
 		case "end":
@@ -298,47 +298,9 @@ func (s sample) examples() (all []string) {
 		if format := values[s.how]; format != "" {
 			text = fmt.Sprintf(format, p)
 		} else if s.how == "reg" {
-			text = example(p)
+			text = lazyregexp.Example(p)
 		}
 		all = append(all, text)
 	}
 	return all
-}
-
-// example returns a short text that a regular expression matches, or at least resembles.
-func example(expr string) string {
-	re, err := syntax.Parse(expr, syntax.Perl)
-	if err != nil {
-		return ""
-	}
-	return exampleOf(re.Simplify())
-}
-
-func exampleOf(re *syntax.Regexp) string {
-	switch re.Op {
-	case syntax.OpLiteral:
-		return string(re.Rune)
-	case syntax.OpCharClass:
-		for i := 0; i+1 < len(re.Rune); i += 2 {
-			if r := max(re.Rune[i], 'a'); r <= re.Rune[i+1] && r <= 'z' {
-				return string(r)
-			}
-		}
-		if len(re.Rune) > 0 {
-			return string(max(re.Rune[0], '!'))
-		}
-	case syntax.OpAnyChar, syntax.OpAnyCharNotNL:
-		return "x"
-	case syntax.OpCapture, syntax.OpPlus:
-		return exampleOf(re.Sub[0])
-	case syntax.OpAlternate:
-		return exampleOf(re.Sub[0])
-	case syntax.OpConcat:
-		var all strings.Builder
-		for _, s := range re.Sub {
-			all.WriteString(exampleOf(s))
-		}
-		return all.String()
-	}
-	return ""
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
 	"github.com/tandem-lb/tandem/internal/tools/importer/report"
@@ -126,8 +127,8 @@ func (a *TestPlan) addLine(b *builder, d directive) {
 		a.skip(d, "limits that take many requests to reach")
 	case len(w) > 2 && (strings.HasSuffix(w[1], "-header") || w[1] == "replace-value"):
 		h := [2]string{w[2], "own"}
-		if strings.HasPrefix(w[1], "replace-") && len(w) > 3 && example(w[3]) != "" {
-			h[1] = example(w[3])
+		if strings.HasPrefix(w[1], "replace-") && len(w) > 3 && lazyregexp.Example(w[3]) != "" {
+			h[1] = lazyregexp.Example(w[3])
 		}
 		list := &a.ResponseHeaders
 		if w[0] == "http-request" {
@@ -272,7 +273,7 @@ func (s *TestServer) expect(p *proxy, options []string) {
 		case "string":
 			s.Expected = append(s.Expected, value)
 		case "rstring":
-			s.Expected = append(s.Expected, example(value))
+			s.Expected = append(s.Expected, lazyregexp.Example(value))
 		}
 	}
 }
