@@ -79,6 +79,9 @@ func (c *checker) check(path string, raw *rawConfig) {
 	c.redirects(raw)
 	cfg.Labels = c.labels(raw)
 	cfg.ACME = c.acme(raw)
+	for i, f := range raw.Frontend {
+		c.warnUncertifiedHosts(f, &cfg.Frontends[i])
+	}
 	cfg.Tracing = c.tracing(&raw.Tracing)
 	cfg.Warnings, cfg.expiries, cfg.passedOver = c.warnings, c.expiries, c.passedOver
 }
