@@ -42,7 +42,7 @@ type rawConfig struct {
 	Tracing  rawTracing           `toml:"tracing" reload:"live"`
 	Control  rawControl           `toml:"control"`
 	Proxy    rawProxy             `toml:"proxy"`
-	Stats    rawStats             `toml:"stats"`
+	Stats    rawStats             `toml:"stats" reload:"live"`
 	Log      rawLogging           `toml:"log" reload:"live"`
 }
 
@@ -389,7 +389,7 @@ type rawControl struct {
 	StateDir text `toml:"state_dir"`
 
 	Status      text `toml:"status" default:":1936"`
-	StatusAllow list `toml:"status_allow" max:"100"`
+	StatusAllow list `toml:"status_allow" max:"100" reload:"live"`
 
 	StatusHosts    list `toml:"status_hosts" max:"32" reload:"live"`
 	AdminTokenFile text `toml:"admin_token_file" reload:"live"`
@@ -398,8 +398,8 @@ type rawControl struct {
 
 type rawStats struct {
 	table
-	Users       list `toml:"users" max:"100" reload:"live"`
-	Admins      list `toml:"admins" max:"100" reload:"live"`
+	Users       list `toml:"users" max:"100"`
+	Admins      list `toml:"admins" max:"100"`
 	Socket      text `toml:"socket"`
 	SocketGroup text `toml:"socket_group"`
 }

@@ -9,3 +9,14 @@ func TestTheSchemaSaysWhichKeysNeedARestart(t *testing.T) {
 		}
 	}
 }
+
+func TestTheKeysOfTheProductionChecklistNeedNoRestart(t *testing.T) {
+	for _, key := range []string{
+		"pool.check.http", "pool.panic_threshold", "pool.server_timeout", "pool.idle_timeout", "proxy.drain_time", "vip.preempt", "pool.min_backends",
+		"frontend.source_maxconn", "frontend.source_rate", "frontend.trusted", "control.status_allow", "stats.socket", "stats.socket_group",
+	} {
+		if NeedsRestart(key) {
+			t.Errorf("%s needs a restart", key)
+		}
+	}
+}

@@ -5,14 +5,13 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"strings"
 	"testing"
 )
 
 func TestOnlyLocalClientsAndHoldersOfTheTokenAreOperators(t *testing.T) {
 	s := &Server{
-		Allow: []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}, Metrics: metrics(""),
+		Allow: networks("0.0.0.0/0", "::/0"), Metrics: metrics(""),
 		Admin: Admin{Tokens: tokens(t), Log: slog.New(slog.DiscardHandler)},
 		Route: func(string, string) ([]byte, error) { return []byte("{}"), nil },
 	}

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"io"
 	"net/http"
-	"net/netip"
 	"os"
 	"strings"
 	"testing"
@@ -17,7 +16,7 @@ const scrape = "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n"
 
 // serveTwoHosts allows 127.0.0.1 and 127.0.0.2, and returns the server's address.
 func serveTwoHosts(t *testing.T) string {
-	allow := []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32"), netip.MustParsePrefix("127.0.0.2/32")}
+	allow := networks("127.0.0.1/32", "127.0.0.2/32")
 	return strings.TrimPrefix(serve(t, &Server{Allow: allow, Metrics: metrics("m")}), "http://")
 }
 

@@ -50,7 +50,7 @@ const (
 
 // Server serves the status address. All functions and handlers in it must be safe for concurrent use.
 type Server struct {
-	Allow   []netip.Prefix        // networks of allowed clients; none: all clients are refused
+	Allow   func() []netip.Prefix // the present networks of allowed clients; none: all clients are refused
 	Metrics http.Handler          // at /metrics
 	Cluster func(Audience) []byte // the page's contents, as JSON in one line
 	History func() []byte         // the past values for the page's charts, likewise
@@ -128,7 +128,7 @@ func (s *Server) handler(snapshots *stream) http.Handler {
 	mux.HandleFunc("GET /admin", admin.state)
 	mux.HandleFunc("POST /admin", admin.command)
 	mux.HandleFunc("GET /events", func(w http.ResponseWriter, r *http.Request) {
-		snapshots.serve(w, r, s.History, func() Audience { return admin.audience(r) })
+		snapshots.serve(w, r, s.History, func() (Audience, bool) { return admin.audience(r), s.allowed(r.RemoteAddr) })
 	})
 	mux.HandleFunc("GET /route", admin.forOperators(s.route))
 	return s.guard(mux)
@@ -189,7 +189,7 @@ func (s *Server) allowed(remote string) bool {
 }
 
 func (s *Server) allowedAddr(addr netip.Addr) bool {
-	return slices.ContainsFunc(s.Allow, func(p netip.Prefix) bool { return p.Contains(addr) })
+	return slices.ContainsFunc(s.Allow(), func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
 //go:embed page

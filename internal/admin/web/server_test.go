@@ -30,7 +30,15 @@ func serve(t *testing.T, s *Server) string {
 }
 
 // local allows clients on this host.
-var local = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")}
+var local = networks("127.0.0.0/8", "::1/128")
+
+func networks(texts ...string) func() []netip.Prefix {
+	var all []netip.Prefix
+	for _, text := range texts {
+		all = append(all, netip.MustParsePrefix(text))
+	}
+	return func() []netip.Prefix { return all }
+}
 
 func do(t *testing.T, method, url string) (*http.Response, string) {
 	t.Helper()
@@ -55,7 +63,7 @@ func metrics(text string) http.Handler {
 }
 
 func TestWhoIsInNoAllowedNetworkIsRefusedBeforeAnythingElse(t *testing.T) {
-	url := serve(t, &Server{Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, Metrics: metrics("secret")})
+	url := serve(t, &Server{Allow: networks("10.0.0.0/8"), Metrics: metrics("secret")})
 	for _, path := range []string{"/metrics", "/", "/nothing"} {
 		resp, body := do(t, http.MethodGet, url+path)
 		if resp.StatusCode != http.StatusForbidden || strings.Contains(body, "secret") || !strings.Contains(body, "status_allow") {
@@ -65,7 +73,7 @@ func TestWhoIsInNoAllowedNetworkIsRefusedBeforeAnythingElse(t *testing.T) {
 }
 
 func TestAddressesAreMatchedInWhateverFormTheyCome(t *testing.T) {
-	s := &Server{Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("fe80::/10")}}
+	s := &Server{Allow: networks("10.0.0.0/8", "fe80::/10")}
 	for remote, want := range map[string]bool{
 		"10.1.2.3:5": true, "[::ffff:10.1.2.3]:5": true, "[fe80::1%eth0]:5": true,
 		"11.1.2.3:5": false, "[::1]:5": false, "@": false, "": false, "10.1.2.3": false,

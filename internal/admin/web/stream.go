@@ -120,8 +120,8 @@ func (s *stream) current() frame {
 
 // serve sends server-sent events: each picture, and the history first and now and then. A slow client misses some
 // pictures, and a client that does not read is disconnected. audience is called for each picture, so that a token stops counting
-// when it is replaced.
-func (s *stream) serve(w http.ResponseWriter, r *http.Request, history func() []byte, audience func() Audience) {
+// when it is replaced, and the stream ends when its client is no longer allowed.
+func (s *stream) serve(w http.ResponseWriter, r *http.Request, history func() []byte, audience func() (_ Audience, allowed bool)) {
 	if !s.join() {
 		w.Header().Set("Retry-After", "10")
 		http.Error(w, fmt.Sprintf("%d browsers follow this page already, which is the limit", maxStreams), http.StatusServiceUnavailable)
@@ -149,7 +149,8 @@ func (s *stream) serve(w http.ResponseWriter, r *http.Request, history func() []
 			}
 		}
 		f := s.current()
-		if f.data != nil && !send("cluster", f.data[audience()]()) {
+		who, allowed := audience()
+		if !allowed || f.data != nil && !send("cluster", f.data[who]()) {
 			return
 		}
 		select {

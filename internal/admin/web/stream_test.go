@@ -70,7 +70,7 @@ func TestASnapshotIsMadeEachSecondForAllAndNoneForNobody(t *testing.T) {
 	})
 }
 
-func visitor() Audience { return Visitors }
+func visitor() (Audience, bool) { return Visitors, true }
 
 // slowClient reads 100 KB in a second, until it stops.
 type slowClient struct {

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"os"
 	"os/signal"
@@ -48,9 +49,10 @@ type Process struct {
 	stopped        chan *ipc.Stop // receives the Stop message; closed when the keeper is gone
 	links          chan linkEnd
 	queries        chan *ipc.RelayQuery
-	keeperReported chan struct{} // signals a new report of the keeper
-	listsStale     chan struct{} // the lists must be computed again
-	announceDue    chan struct{} // signals that this balancer's own announcement has changed
+	statsSockets   chan net.Listener // the socket for HAProxy's commands, after a reload has changed it; nil: there is none
+	keeperReported chan struct{}     // signals a new report of the keeper
+	listsStale     chan struct{}     // the lists must be computed again
+	announceDue    chan struct{}     // signals that this balancer's own announcement has changed
 
 	commands  keeperCommands
 	remote    *commandServer
@@ -126,7 +128,7 @@ func newProcess(keeper *ipc.Conn, level *slog.LevelVar, log *slog.Logger) *Proce
 	p := &Process{
 		log: log, level: level, keeper: keeper, began: time.Now(), cleanups: cleanups{},
 		started: make(chan startMessage, 1), stopped: make(chan *ipc.Stop, 1), links: make(chan linkEnd, 16), queries: make(chan *ipc.RelayQuery, maxQueries),
-		listsStale: signal(), keeperReported: signal(), announceDue: signal(),
+		statsSockets: make(chan net.Listener, 1), listsStale: signal(), keeperReported: signal(), announceDue: signal(),
 		commands:  keeperCommands{keeper: keeper, waiting: make(map[uint64]chan *ipc.Outcome)},
 		timeline:  recorder.New(log),
 		overrides: overrides.NewStore(log),
@@ -172,7 +174,7 @@ func (p *Process) handleKeeper(m ipc.Message, files []*os.File) {
 	case *ipc.Prepare:
 		p.prepareReload(m)
 	case *ipc.Commit:
-		p.commitReload(m)
+		p.commitReload(m, files)
 	case *ipc.Abort:
 		p.abortReload()
 	case *ipc.VersionEvent:

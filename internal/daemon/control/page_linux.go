@@ -36,7 +36,8 @@ func (p *Process) servePage(ctx context.Context, l net.Listener) error {
 		return err
 	}
 	s := &web.Server{
-		Allow: p.initial.StatusAllow, Metrics: m, Cluster: p.pageData, History: p.history.JSON, Changed: p.keeperReported, Route: p.trace,
+		Metrics: m, Cluster: p.pageData, History: p.history.JSON, Changed: p.keeperReported, Route: p.trace,
+		Allow: func() []netip.Prefix { return p.config.Load().StatusAllow },
 		Hosts: func() []string { return append([]string{p.initial.Node}, p.config.Load().StatusHosts...) },
 		Admin: web.Admin{Tokens: func() [][]byte { return p.config.Load().AdminTokens }, Run: p.runPageCommand, Log: p.log},
 	}
@@ -180,16 +181,29 @@ func (p *Process) setMaxConn(ctx context.Context, frontend string, most int) err
 	return err
 }
 
-// serveStats serves tools made for HAProxy: on socket if there is one, and through frontends as soon as one leads here.
+// serveStats serves tools made for HAProxy: on socket if there is one, until a reload replaces it, and through frontends as
+// soon as one leads here.
 func (p *Process) serveStats(ctx context.Context, g *errgroup.Group, socket net.Listener) {
 	a := &haproxyapi.API{
 		Status: p.status, Users: func() []settings.User { return p.config.Load().Statistics.Users },
 		Admins:     func() []settings.User { return p.config.Load().Statistics.Admins },
 		SetBackend: p.setBackendForScript, SetMaxConn: p.setMaxConn,
 	}
-	if socket != nil {
-		g.Go(func() error { return a.ServeSocket(ctx, socket) })
-	}
+	g.Go(func() error {
+		for {
+			serving, stop := context.WithCancel(ctx)
+			if l := socket; l != nil {
+				g.Go(func() error { return a.ServeSocket(serving, l) })
+			}
+			select {
+			case socket = <-p.statsSockets:
+				stop()
+			case <-ctx.Done():
+				stop()
+				return nil
+			}
+		}
+	})
 	scrapes, err := metrics.HandlerWithHAProxy(p.status)
 	if err != nil {
 		p.log.Error("the statistics have no metrics", "err", err)

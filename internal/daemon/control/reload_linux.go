@@ -3,8 +3,11 @@ package control
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"net"
+	"os"
 	"reflect"
 	"strings"
 	"sync"
@@ -56,20 +59,26 @@ func (p *Process) gossipKeys() status.GossipKeys {
 }
 
 // commitReload puts the prepared configuration into effect.
-func (p *Process) commitReload(m *ipc.Commit) {
+func (p *Process) commitReload(m *ipc.Commit, files []*os.File) {
 	next := p.pools.commit(m.ID)
 	if next == nil {
 		p.keeper.Send(&ipc.Committed{ID: m.ID, Error: "control is not prepared for it"})
 		return
 	}
 	certchain.ReloadSystemRoots(p.log)
-	if was := p.config.Swap(next); !reflect.DeepEqual(was.Consul, next.Consul) {
+	was := p.config.Swap(next)
+	if !reflect.DeepEqual(was.Consul, next.Consul) {
 		p.pools.resolver.names.Restart() // or queries would go on waiting at the old server
 	}
 	p.level.Set(slog.Level(next.LogLevel))
 	answer := &ipc.Committed{ID: m.ID}
 	if err := p.cluster.SetSeeds(next.Join); err != nil { // the seeds were checked before
 		answer.Error = err.Error()
+	}
+	if len(files) > 0 || was.StatsSocket && !next.StatsSocket {
+		if err := p.replaceStatsSocket(files); err != nil {
+			answer.Error = err.Error()
+		}
 	}
 	if err := p.cluster.Rebase(next.GossipKeys); err != nil {
 		p.log.Error("after a restart, this process may use old gossip keys", "err", err)
@@ -78,6 +87,22 @@ func (p *Process) commitReload(m *ipc.Commit) {
 	chans.Wake(p.listsStale)
 	chans.Wake(p.announceDue)
 	p.keeper.Send(answer)
+}
+
+// replaceStatsSocket makes serveStats close its socket, and use the one in files if there is one.
+func (p *Process) replaceStatsSocket(files []*os.File) (err error) {
+	var l net.Listener
+	if len(files) > 0 {
+		if l, err = listener(files[0], "[stats] socket"); err != nil {
+			return err
+		}
+	}
+	select {
+	case p.statsSockets <- l:
+		return nil
+	default: // the keeper then starts another process
+		return errors.New("the [stats] socket of the last reload is not in use yet")
+	}
 }
 
 func (p *Process) abortReload() {

@@ -53,6 +53,9 @@ type TryVersion struct {
 type Restart struct {
 	ID              uint64 `json:"id"`
 	IfClientsFollow bool   `json:"if_clients_follow,omitempty"` // it fails if they do not arrive at the successor
+
+	// Hurry only ends the drain of the restart that is under way. The keeper does not answer it.
+	Hurry bool `json:"hurry,omitempty"`
 }
 
 // Applied tells the keeper how this balancer stands among the others.

@@ -54,7 +54,7 @@ type Warm struct {
 }
 
 // Commit tells a child to use the prepared configuration. The child answers with [Committed]. Only a runner does not,
-// since it cannot fail.
+// since it cannot fail. For control, a descriptor is the new socket for HAProxy's commands.
 type Commit struct {
 	ID uint64 `json:"id"`
 }
@@ -86,7 +86,7 @@ func (s *ProxyStart) Fixed(next *ProxyStart) string {
 
 // Fixed does the same for control.
 func (s *ControlStart) Fixed(next *ControlStart) string {
-	return fixed(s, next, "Join", "Pools", "LogLevel", "ConfigHash", "Inventory", "GossipKeys", "ProofKey", "ProvenBy", "Near", "Routes", "Labels", "StatusHosts", "StatusCert", "Certificates", "Expiries", "Statistics", "Consul", "AdminTokens", "Programs", "Hooks", "Templates", "Checks")
+	return fixed(s, next, "Join", "Pools", "LogLevel", "ConfigHash", "Inventory", "GossipKeys", "ProofKey", "ProvenBy", "Near", "Routes", "Labels", "StatusAllow", "StatusHosts", "StatusCert", "Certificates", "Expiries", "Statistics", "StatsSocket", "Consul", "AdminTokens", "Programs", "Hooks", "Templates", "Checks")
 }
 
 // fixed compares all fields of two structs except the live ones, and returns the key of one that differs.

@@ -36,6 +36,7 @@ type applier struct {
 	inEffect *ipc.Encoded // what it was last told
 	reload   *ipc.Reload  // its order that waits until a reload can begin
 	state    *ipc.Applied // nil: it has not compared the versions yet
+	rested   bool         // at some time since the keeper's start, no version was on its way
 
 	stop       func() // ends the keeper in order
 	restarting bool
@@ -109,12 +110,17 @@ func (l *loop) applierMessage(m ipc.Message) {
 	switch m := m.(type) {
 	case *ipc.Applied:
 		a.state, l.changed = m, true
+		a.rested = a.rested || !m.Status.Busy
 	case *ipc.VersionEvent:
 		l.supervisor.Control.Send(m)
 	case *ipc.Reload:
 		a.reload = m
 	case *ipc.Restart:
-		l.restartForApplier(m)
+		if !m.Hurry {
+			l.restartForApplier(m)
+		} else if a.restarting && l.stopping && !l.hurried {
+			l.hurry("a forced 'tandem apply' waits for this restart, so the drain ends now")
+		}
 	case *ipc.TryVersion:
 		running := r.InEffect().Config
 		r.Try(m.Bundle, func(ctx context.Context, next *config.Config, err error) {
@@ -140,6 +146,12 @@ func (a *applier) outdated() string {
 		return ""
 	}
 	return a.state.Outdated
+}
+
+// applying says whether a version is on its way. One that waits for its confirmation has reached all balancers. One for
+// which this balancer has restarted does not count: the active one needs a fit successor for its own restart.
+func (a *applier) applying() bool {
+	return a.rested && a.state != nil && a.state.Status.Busy && a.state.Status.ConfirmBy.IsZero()
 }
 
 // addTo adds the process and what it has said to the keeper's state.

@@ -212,12 +212,15 @@ func (k *Keeper) buildProcesses(loops int) error {
 		return err
 	}
 	l.speaker = k.newSpeaker()
-	l.supervisor, err = supervise.New(proxies, k.cfg, k.first.Control, files)
-	return err
+	if l.supervisor, err = supervise.New(proxies, k.cfg, k.first.Control, files); err != nil {
+		return err
+	}
+	k.closers = append(k.closers, l.supervisor.CloseStats)
+	return l.supervisor.OpenStats(k.cfg)
 }
 
-// openControlFiles returns control's files: the listening admin socket, the files of openState, and the sockets of the
-// status page and of the statistics.
+// openControlFiles returns control's files: the listening admin socket, the files of openState, and the socket of the
+// status page.
 func (k *Keeper) openControlFiles() ([]*os.File, error) {
 	admin, err := k.admin.File()
 	if err != nil {
@@ -237,13 +240,6 @@ func (k *Keeper) openControlFiles() ([]*os.File, error) {
 		k.closers = append(k.closers, f.Close)
 		files = append(files, f)
 	}
-	if k.cfg.Stats.Socket != "" {
-		f, err := k.statsSocket()
-		if err != nil {
-			return nil, err
-		}
-		files = append(files, f)
-	}
 	return files, nil
 }
 
@@ -256,22 +252,6 @@ func (k *Keeper) openStateFiles() []*os.File {
 		k.loop.stateError = err.Error()
 	}
 	return files
-}
-
-// statsSocket creates the socket for HAProxy's tools. It is not needed to serve clients. If its path cannot be used, as
-// in a directory that systemd hides from this service, the socket is placed beside the admin socket.
-func (k *Keeper) statsSocket() (*os.File, error) {
-	path := k.cfg.Stats.Socket
-	f, err := listen.Stats(path, k.cfg.Stats.SocketGroup)
-	if err != nil {
-		path = filepath.Join(filepath.Dir(k.cfg.Control.Socket), "haproxy.sock")
-		k.log.Error("the statistics socket cannot be at its configured path", "err", err, "instead", path)
-		f, err = listen.Stats(path, "")
-	}
-	if err == nil {
-		k.closers = append(k.closers, f.Close, func() error { return os.Remove(path) })
-	}
-	return f, err
 }
 
 const (

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"os/user"
 	"path/filepath"
@@ -22,25 +21,6 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/hook"
 )
-
-func TestToolsFindTheirSocketBesideTheAdminSocket(t *testing.T) {
-	dir := t.TempDir()
-	var reported strings.Builder
-	k := &Keeper{cfg: &config.Config{}, log: slog.New(slog.NewTextHandler(&reported, nil))}
-	k.cfg.Control.Socket = filepath.Join(dir, "control.sock")
-	k.cfg.Stats.Socket, k.cfg.Stats.SocketGroup = "/proc/haproxy/admin.sock", "no such group"
-	f, err := k.statsSocket()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	there := filepath.Join(dir, "haproxy.sock")
-	if c, err := net.Dial("unix", there); err != nil || !strings.Contains(reported.String(), there) {
-		t.Errorf("%v; the log says %q", err, reported.String())
-	} else {
-		c.Close()
-	}
-}
 
 func TestMoreGroupsThanAnAdvertDescribesAreReported(t *testing.T) {
 	text := "[[frontend]]\nlisten = \":80\"\npool = \"web\"\n[pool.web]\n"

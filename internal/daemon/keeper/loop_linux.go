@@ -97,7 +97,7 @@ type loop struct {
 	dirty        bool      // an event or action has occurred since reconciledAt, so reconcile must run again
 
 	drainTimeSet bool // the configuration file sets drain_time explicitly
-	hurried      bool // the host is shutting down, so the keeper no longer waits for connections to finish
+	hurried      bool // the stopping keeper no longer waits for connections to finish
 
 	seedsTried bool
 	advertsDue bool      // a state machine has asked for an advert that has not been sent yet
@@ -308,7 +308,7 @@ func (l *loop) handle(ev event) {
 	case hostGone:
 		ev.g.forwarding.planner.HostGone(ev.watch)
 	case hostShutsDown:
-		l.hurry()
+		l.hurry("the host shuts down, so the drain ends now; set drain_time in [proxy] to make the host wait longer")
 	case linksLost:
 		l.lostLinks = ev
 	case announced:

@@ -36,7 +36,7 @@ func (l *loop) reconcileReadiness(now time.Time) {
 	proxy := l.supervisor.Proxies.Status()
 	facts := readiness.Facts{
 		Maintenance: !l.maintSince.IsZero(), ProxyFault: cmp.Or(proxyFault, l.serving.answering(now)),
-		Backends: proxy.Backends,
+		Backends: proxy.Backends, Applying: l.applier.applying(),
 	}
 	rechecked := false
 	for _, g := range l.groups {

@@ -359,7 +359,7 @@ func TestALoadedConfigurationHasAllThatTheKeeperUses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return fmt.Sprintf("%s\n%v\n%+v\n%+v\n%+v %+v %+v\n%v", b, sockets, c.Node, c.Proxy, c.Log, c.VIPs, c.Control.Status, c.Stats.Socket)
+		return fmt.Sprintf("%s\n%v\n%+v\n%+v\n%+v %+v %+v\n%v", b, sockets, c.Node, c.Proxy, c.Log, c.VIPs, c.Control.Status, c.Stats.Socket+" "+c.Stats.SocketGroup)
 	}
 	if got, want := used(p.Config), used(cfg); got != want {
 		t.Errorf("in the loaded configuration is\n%s\nwant\n%s", got, want)

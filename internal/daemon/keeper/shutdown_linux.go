@@ -102,8 +102,8 @@ func (g *group) hasSuccessor() bool {
 }
 
 // hurry ends the drain of a stopping keeper at once, abandoning the connections that are still open.
-func (l *loop) hurry() {
-	l.log.Warn("the host shuts down, so the drain ends now; set drain_time in [proxy] to make the host wait longer")
+func (l *loop) hurry(why string) {
+	l.log.Warn(why)
 	l.hurried = true
 	l.stepAll(election.Hurry{})
 }

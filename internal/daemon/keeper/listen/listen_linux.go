@@ -10,7 +10,6 @@ import (
 	"net/netip"
 	"os"
 	"os/user"
-	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -166,43 +165,33 @@ func Close(files []*os.File) {
 	}
 }
 
-// Stats creates the socket for HAProxy's commands. Root may use it, and the members of a group if there is one.
-func Stats(path, group string) (*os.File, error) {
-	fail := func(err error) (*os.File, error) { return nil, fmt.Errorf("[stats] socket: %w", err) }
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return fail(err)
-	}
-	if c, err := net.Dial("unix", path); err == nil {
-		c.Close()
-		return fail(fmt.Errorf("%s: another program answers there: stop it, or name another path", path))
-	}
-	l, err := Unix(path, 0o600)
-	if err != nil {
-		return fail(err)
-	}
-	defer l.Close()
-	if group != "" {
-		if err := Share(path, group); err != nil {
-			return fail(err)
-		}
-	}
-	f, err := l.File()
-	if err != nil {
-		return fail(err)
-	}
-	l.SetUnlinkOnClose(false)
-	return f, nil
-}
-
 // Share allows the members of a group to use a socket.
 func Share(path, group string) error {
-	g, err := user.LookupGroup(group)
+	gid, err := lookupGroup(group)
 	if err != nil {
 		return err
 	}
-	gid, err := strconv.Atoi(g.Gid)
+	return share(path, gid)
+}
+
+// noGroup stands for the empty name of a group.
+const noGroup = -1
+
+func lookupGroup(name string) (gid int, err error) {
+	if name == "" {
+		return noGroup, nil
+	}
+	g, err := user.LookupGroup(name)
 	if err != nil {
-		return err
+		return noGroup, err
+	}
+	return strconv.Atoi(g.Gid)
+}
+
+// share gives a socket to a group. With noGroup, only its owner may use it.
+func share(path string, gid int) error {
+	if gid == noGroup {
+		return os.Chmod(path, 0o600)
 	}
 	if err := chownToGroup(path, gid); err != nil {
 		return err

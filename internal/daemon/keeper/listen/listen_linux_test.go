@@ -170,9 +170,9 @@ func TestAServiceThatMayTakeAnyGroupGivesItTheSocket(t *testing.T) {
 			failed <- err
 			return
 		}
-		f, err := Stats(socket, "daemon")
+		s, err := Stats(socket, "daemon", StatsSocket{})
 		if err == nil {
-			f.Close()
+			s.File.Close()
 		}
 		failed <- err
 	}()

@@ -74,6 +74,7 @@ type Facts struct {
 	ProxyFault  string // why the proxy does not serve
 	ClaimFault  string // why the VIPs cannot be put on the interface
 	Outdated    string // why its configuration is not the one that the balancers have agreed on
+	Applying    bool   // a version of the configuration is on its way to the balancers
 	Copying     bool   // it does not have a copy of the active's translated connections yet
 	Partner     string // the VRRP router that has the VIPs, if it is no balancer
 
@@ -180,6 +181,8 @@ type Evaluator struct {
 
 	graceFrom time.Time // when the active's grace period began; zero: there is none
 	reran     bool      // in that period
+
+	headStart headStart
 }
 
 // Evaluate returns the verdict on the facts at now. Call it again when they change, and several times a second.
@@ -201,6 +204,7 @@ func (e *Evaluator) Evaluate(now time.Time, f Facts) Verdict {
 	}
 	v.LivePools, v.Recheck = e.confirmedPools(now, f)
 	v.Rechecking = v.LivePools < f.Backends.LivePools
+	v.Fitness, v.LivePools = e.headStart.hide(now, f, v)
 	v.Gaps = f.gaps(now)
 	v.RerunTracks = e.rerunDue(now, f.inGrace(v))
 	return v

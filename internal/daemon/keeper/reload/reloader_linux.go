@@ -363,7 +363,11 @@ func (r *Reloader) uses(who string) {
 	changed := now.loaded.Changed
 	r.host.Log.Info("configuration reloaded", "changed", strings.Join(changed, " "), "hash", now.loaded.Hash)
 	r.host.Changed()
-	r.succeed(count(len(changed), "change") + " in effect")
+	message := count(len(changed), "change") + " in effect"
+	if warning := now.change.Warning(); warning != "" {
+		message += "\nwarning: " + warning
+	}
+	r.succeed(message)
 }
 
 // Lost handles the end of a process.

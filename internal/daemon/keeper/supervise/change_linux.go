@@ -24,10 +24,13 @@ type Change struct {
 	have     map[string][]*os.File
 	newUsers map[string]ipc.RunnerStart
 	otherLog bool
+	oldStats statsSocket
 
 	fresh   map[string][]*os.File // new listening sockets, by Listen
 	log     *os.File              // the new access log, if it changes; nil: it is turned off
 	runners []*runner             // for the new users
+	stats   statsSocket
+	applied bool
 }
 
 // StartProxy starts a proxy for a configuration that needs one, if none serves. A change must then wait until it is ready.
@@ -44,10 +47,11 @@ func (s *Supervisor) NewChange(id uint64, cfg *config.Config, proxy ProxyConfig,
 	return &Change{
 		s: s, id: id, cfg: cfg, proxy: proxy, control: control,
 		have: s.Proxies.sockets(), newUsers: s.runners.newUsers(cfg, id), otherLog: proxy.Start.LogFile != s.Proxies.start.LogFile,
+		oldStats: s.Control.stats,
 	}
 }
 
-// Open opens the sockets of new frontends and a new access log, and looks up new users. It is slow, so it is called
+// Open opens new sockets and a new access log, and looks up new users. It is slow, so it is called
 // outside the loop, which must not use the change meanwhile.
 func (c *Change) Open() error {
 	var errs []error
@@ -63,19 +67,21 @@ func (c *Change) Open() error {
 		}
 		c.fresh[f.Listen] = files
 	}
-	var logErr, usersErr error
+	var logErr, usersErr, statsErr error
 	if c.otherLog {
 		c.log, logErr = OpenAccessLog(c.proxy.Start.LogFile)
 	}
 	c.runners, usersErr = newRunners(c.newUsers, c.cfg, c.s.host.Log)
-	return errors.Join(append(errs, logErr, usersErr, checkTrackUsers(c.cfg))...)
+	c.stats, statsErr = c.oldStats.next(c.cfg, c.s.host.Log)
+	return errors.Join(append(errs, logErr, usersErr, statsErr, checkTrackUsers(c.cfg))...)
 }
 
 // Close closes what Open has opened, unless it was applied. c may be nil.
 func (c *Change) Close() {
-	if c != nil {
+	if c != nil && !c.applied {
 		closeSockets(c.fresh)
 		c.log.Close() // may be nil
+		c.stats.CloseUnless(c.oldStats.StatsSocket)
 	}
 }
 
@@ -107,13 +113,22 @@ func (c *Change) Apply() {
 	d.timeout, d.pauseTime, d.drainTime = c.proxy.Timeout, c.proxy.PauseTime, c.proxy.DrainTime
 	c.s.Control.start = c.control
 	c.s.runners.commit(c.id)
-	c.fresh, c.log = nil, nil
+	if c.s.Control.stats = c.stats; c.stats.StatsSocket != c.oldStats.StatsSocket {
+		if err := c.stats.Replace(c.oldStats.StatsSocket); err != nil {
+			c.s.host.Log.Error("the statistics socket cannot be given to its group", "socket_group", c.stats.group, "err", err)
+		}
+	}
+	c.applied = true
 }
 
 // Commit tells the serving proxy and control to use what they have prepared.
 func (c *Change) Commit() {
 	c.s.Proxies.current.Send(&ipc.Commit{ID: c.id})
-	c.s.Control.Send(&ipc.Commit{ID: c.id})
+	var files []*os.File
+	if c.stats.File != c.oldStats.File {
+		files = c.stats.files()
+	}
+	c.s.Control.Send(&ipc.Commit{ID: c.id}, files...)
 }
 
 // Abort tells all processes to keep their configuration, whether or not the reload with this number has reached them.

@@ -2,6 +2,7 @@ package supervise
 
 import (
 	"os"
+	"slices"
 
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
@@ -12,10 +13,11 @@ type Control struct {
 	process children.Process
 	start   *ipc.Encoded // an ipc.ControlStart
 	files   []*os.File
+	stats   statsSocket
 }
 
 // Send queues a message. It is dropped while there is no process.
-func (c *Control) Send(m ipc.Message) { c.process.Send(m) }
+func (c *Control) Send(m ipc.Message, files ...*os.File) { c.process.Send(m, files...) }
 
 // Ready says whether the process has started completely.
 func (c *Control) Ready() bool { return c.process.Child.Ready.Load() }
@@ -31,7 +33,7 @@ func (c *Control) Renew() {
 
 func (c *Control) started(conn children.Conn) {
 	c.process.Conn = conn
-	c.process.Send(c.start, c.files...)
+	c.process.Send(c.start, slices.Concat(c.files, c.stats.files())...)
 }
 
 // link connects control with another process by a new socket pair, when both run and one of them is new. runner is the
