@@ -70,9 +70,10 @@ Every balancer validates the file first. They then reload or restart one at a ti
 one last. If any step fails, all of them roll back. An offline balancer catches up when it
 returns.
 
---force lets you overwrite a colleague's newer change, leave a pool without backends, add a
-VIP that is in use, break open connections, install a certificate that clients would reject,
-or restart a balancer that has no backup.
+--force lets you overwrite a colleague's newer change, leave a pool without backends, send
+clients to a pool that is down, add a VIP that is in use, break open connections, install a
+certificate that clients would reject, or restart a balancer that has no backup. It also cuts
+the connections that hold up the restart for an earlier change.
 
 Every balancer needs apply = true in [cluster]. 'tandem init' sets this.`,
 		Example: `  sudo tandem apply

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -27,8 +28,9 @@ type outline struct {
 	vips    []config.VIP
 	drain   time.Duration
 	pools   map[string]string        // by frontend
-	settle  map[string]time.Duration // by the key of a pool or a track: how long it takes to find a failure
+	settle  map[string]time.Duration // by the key of a pool or a track: how long it takes to find a failure or a recovery
 	uses    map[string]poolUse
+	routes  []routing
 
 	stateDir string
 	keyNames config.KeyFiles
@@ -56,11 +58,11 @@ func outlineOf(bundle []byte, path string, o config.Overrides) (*outline, error)
 		stateDir: cfg.Control.StateDir, keyNames: cfg.KeyFiles(), keyFiles: keyFilesOf(b, cfg.KeyFiles()),
 	}
 	for _, f := range cfg.Frontends {
-		out.pools[f.Name] = f.Pool
+		out.pools[f.Name], out.routes = f.Pool, append(out.routes, routingOf(&f))
 	}
 	for _, p := range cfg.Pools {
 		c := &p.Check // checks that get no answer follow one another by their timeout
-		out.settle["pool."+p.Name] = time.Duration(c.Fall)*max(c.Interval, c.Timeout) + min(c.Interval, c.Timeout)
+		out.settle["pool."+p.Name] = max(time.Duration(c.Fall)*max(c.Interval, c.Timeout)+min(c.Interval, c.Timeout), time.Duration(c.Rise)*c.Interval)
 	}
 	for _, t := range cfg.Tracks {
 		out.settle["track."+t.Name] = time.Duration(t.Fall)*t.Interval + t.Timeout
@@ -88,14 +90,37 @@ func (o *outline) compare(next *outline) (r rollout.Report) {
 		for _, part := range []string{".check.", ".tls.", ".protocol", ".send_proxy", ".command"} {
 			if i := strings.Index(c.Key+".", part); i > 0 {
 				r.Settle = min(max(r.Settle, next.settle[c.Key[:i]]), maxSettle)
+				if name, ok := strings.CutPrefix(c.Key[:i], "pool."); ok {
+					r.Awaited = append(r.Awaited, rollout.EmptyPool(name))
+				} else if name, ok := strings.CutPrefix(c.Key[:i], "track."); ok {
+					r.Awaited = append(r.Awaited, rollout.FailingTrack(name))
+				}
 			}
 		}
+		r.ChangedPools = append(r.ChangedPools, o.poolsChangedBy(c.Key)...)
 	}
+	r.ChangedPools = slices.Compact(slices.Sorted(slices.Values(r.ChangedPools)))
+	r.AddedPools, r.IdlePools = addedAndIdlePools(o.uses, next.uses)
 	r.NewPools = poolsForNewApps(o.uses, next.uses)
 	if r.Restart {
 		r.Drain = max(o.drain, next.drain)
 	}
 	return r
+}
+
+// poolsChangedBy returns the pools whose backends may come up by a change of this key.
+func (o *outline) poolsChangedBy(key string) (pools []string) {
+	switch table, rest, _ := strings.Cut(key, "."); table {
+	case "consul":
+		return slices.Collect(maps.Keys(o.uses))
+	case "pool":
+		for name, _, ok := strings.CutLast(rest, "."); ok; name, _, ok = strings.CutLast(name, ".") {
+			if _, exists := o.uses[name]; exists {
+				pools = append(pools, name)
+			}
+		}
+	}
+	return pools
 }
 
 // compatible says why a balancer with o and one with next could not work together, as they must while the version is on its
@@ -198,7 +223,7 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 	h.Open, h.Drain, h.GossipKeys = openConnections(st), o.drain, st.Gossip.Keys.InUse
 	for _, t := range st.Tracks {
 		if t.State != status.TrackUp {
-			h.Faults = append(h.Faults, "the track "+t.Name+" fails")
+			h.Faults = append(h.Faults, rollout.FailingTrack(t.Name))
 		}
 	}
 	for _, n := range st.Neighbours {
@@ -209,6 +234,9 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 	h.Failing = failedChecks(st.Pools)
 	empty := map[string]bool{}
 	for _, p := range st.Pools {
+		if p.InMaintenance {
+			h.Closed = append(h.Closed, p.Name)
+		}
 		if _, own := o.settle["pool."+p.Name]; own && !slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.State == status.BackendUp }) {
 			if empty[p.Name] = true; !p.InMaintenance { // which would be a new fault after a renaming
 				h.Faults = append(h.Faults, rollout.EmptyPool(p.Name))

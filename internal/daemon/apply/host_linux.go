@@ -69,7 +69,7 @@ func (p *process) check(bundle []byte) (next *outline, r rollout.Report, err err
 		return nil, r, err
 	}
 	r = now.compare(next)
-	r.Refusals = now.summary.Refusals(next.summary)
+	r.Refusals, r.Reroutes = now.summary.Refusals(next.summary), reroutes(now.routes, next.routes)
 	in := Installation{Path: p.path}
 	in.Bundle, _ = decodeBundle(bundle) // both have been decoded before
 	in.Over, _ = decodeBundle(now.bundle)
@@ -121,6 +121,8 @@ func (p *process) Restart(ifClientsFollow bool) error {
 	_, err := p.order(func(id uint64) ipc.Message { return &ipc.Restart{ID: id, IfClientsFollow: ifClientsFollow} })
 	return err
 }
+
+func (p *process) Hurry() { p.keeper.Send(&ipc.Restart{Hurry: true}) }
 
 func (p *process) status() (status.Status, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, statusLimit)

@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/tandem-lb/tandem/internal/config"
@@ -14,10 +15,12 @@ type poolUse struct {
 	static bool // it lists backends
 	routed bool // requests are sent to it
 	signIn bool // a filter asks it
+
+	required bool // requests fail without its backends, or labels may ask it
 }
 
 func poolUses(cfg *config.Config) map[string]poolUse {
-	routed, signIn := map[string]bool{}, map[string]bool{}
+	routed, signIn, required := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for _, f := range cfg.Frontends {
 		routed[f.Pool] = true
 		routed[f.PlainPool] = true
@@ -26,19 +29,25 @@ func poolUses(cfg *config.Config) map[string]poolUse {
 		}
 		for _, r := range f.Rules {
 			routed[r.Pool] = true
-			for _, share := range r.Split {
-				routed[share.Pool] = true
+			for _, pool := range sharing(r.Split) {
+				routed[pool] = true
 			}
 		}
 		for _, filter := range f.Filters {
 			if a := filter.ForwardAuth; a != nil {
 				signIn[a.Pool] = true
 			}
+			for _, r := range filter.RequireBackends {
+				required[r.Pool] = true
+			}
 		}
+	}
+	for _, pool := range cfg.Labels.ForwardAuth {
+		required[pool] = true
 	}
 	uses := make(map[string]poolUse, len(cfg.Pools))
 	for _, p := range cfg.Pools {
-		uses[p.Name] = poolUse{static: len(p.Members.Backends) > 0, routed: routed[p.Name], signIn: signIn[p.Name]}
+		uses[p.Name] = poolUse{static: len(p.Members.Backends) > 0, routed: routed[p.Name], signIn: signIn[p.Name], required: required[p.Name]}
 	}
 	return uses
 }
@@ -57,4 +66,20 @@ func poolsForNewApps(was, next map[string]poolUse) (pools []string) {
 	}
 	slices.Sort(pools)
 	return pools
+}
+
+func (u poolUse) matters() bool { return u.routed || u.signIn || u.required }
+
+// addedAndIdlePools returns the new pools of next, and those on which no client depends if they are new or go out of use.
+func addedAndIdlePools(was, next map[string]poolUse) (added, idle []string) {
+	for _, name := range slices.Sorted(maps.Keys(next)) {
+		old, existed := was[name]
+		if !existed {
+			added = append(added, name)
+		}
+		if !next[name].matters() && (!existed || old.matters()) {
+			idle = append(idle, name)
+		}
+	}
+	return added, idle
 }

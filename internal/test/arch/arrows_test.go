@@ -77,7 +77,7 @@ var parts = []part{
 	{"internal/daemon/proxy", imports("daemon/proxy/udp agent/syslog lbcore lbcore/check lbcore/route config/settings admin/status daemon/ipc"), "the process that clients talk to knows nothing else"},
 	{"internal/daemon/proxy/udp", nil, "relays datagrams; its caller picks the backends"},
 	{"internal/daemon/apply/rollout", nil, "decides; files, sockets and the clock are passed in"},
-	{"internal/daemon/apply", imports("daemon/apply/rollout daemon/ipc config admin/api admin/diagnose admin/status admin/timeline sys/keytls membership"), "writes the configuration; it asks the keeper for all that needs rights, and membership how keys are named"},
+	{"internal/daemon/apply", imports("daemon/apply/rollout daemon/ipc config config/settings lbcore/route sys/lazyregexp admin/api admin/diagnose admin/status admin/timeline sys/keytls membership"), "writes the configuration; it asks the keeper for all that needs rights, and membership how keys are named"},
 	{"internal/daemon/acme", imports("config/settings admin/status daemon/ipc sys/keytls"), "holds the keys of certificates and talks to strangers, so it knows only what to order"},
 	{"internal/daemon/runner", imports("daemon/ipc hook hook/template config/settings"), "runs hooks and templates as their own user, and knows only what to run"},
 	{"internal/daemon/bgp", imports("daemon/ipc config/settings admin/status"), "talks to routers without any right, and knows only which VIPs to announce"},

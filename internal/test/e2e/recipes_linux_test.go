@@ -112,6 +112,18 @@ var recipes = map[string]recipe{
 		r.expect(`web3$ curl -s -o /dev/null -w '%{http_code}' 192.168.42.42`, "503")
 		r.expect("client$ curl -s 192.168.42.42", "web…")
 	}},
+	"blue-green": {then: func(r *reader) {
+		const visit = "client$ curl -s -H 'Host: www.example.com' '192.168.42.42/?[1-10]' | sort -u"
+		edit, apply, _ := strings.Cut(strings.TrimSpace(r.block("sudo sed")), "\n")
+		r.expect(visit, "web1", "web2")
+		r.expect("lb1$ "+strings.TrimPrefix(edit, "sudo ")+"; "+apply+" | tail -1", "…is in effect on lb1, lb2")
+		r.expect(visit, "web3")
+		r.run("lb2", "rollback")
+		r.power("web3", false)
+		r.expect("lb1$ "+strings.TrimPrefix(edit, "sudo ")+"; "+apply+" --dry-run 2>&1 | grep -c 'rule 1 of frontend :80 leads to the pool green'", "1")
+		r.wantRefusal("lb1", "nothing has changed", "apply")
+		r.expect(visit, "web1", "web2")
+	}},
 	"canary": {then: func(r *reader) {
 		r.expect("client$ n=$(curl -s '192.168.42.42/?[1-1000]' | grep -c web3); echo $n $((n > 70 && n < 130))", "… 1")
 		r.expect("client$ curl -s -H 'X-Canary: yes' -c cookies '192.168.42.42/?[1-20]' | uniq", "web3")

@@ -57,7 +57,7 @@ func (t *attempt) run(o Order, line Line) error {
 			a, err := t.Call(node, Request{Op: OpInfo, ID: t.id, Health: true})
 			return err == nil && !a.Health.Active
 		}))
-		if err := t.activate(left[i], o.Sum); err != nil {
+		if err := t.activate(left[i], o.Sum, len(left) == 1); err != nil {
 			return err
 		}
 		left = slices.Delete(left, i, i+1)
@@ -70,7 +70,7 @@ func (t *attempt) run(o Order, line Line) error {
 }
 
 // activate puts the version into effect on one balancer, and waits until it serves with it.
-func (t *attempt) activate(node, sum string) error {
+func (t *attempt) activate(node, sum string, last bool) error {
 	report, was := t.checked[node].Report, t.before[node]
 	limit, warmup := stepLimit, reloadWarmup
 	if report.Restart {
@@ -80,7 +80,12 @@ func (t *attempt) activate(node, sum string) error {
 	if _, err := t.call(node, Request{Op: OpActivate, ID: t.id}); err != nil {
 		return err
 	}
-	newPools := t.checked[t.Self].Report.NewPools
+	pools := t.reportFor(node, t.before, t.checked)
+	expected := was.Health.withEmptyPools(pools.harmlessPools(was.Health))
+	settle := report.Settle
+	if !last && t.onlyRepairs(pools.Awaited) { // clients wait for the repair, and the last balancer shows whether it works
+		settle = 0
+	}
 	var loaded, since time.Time // in effect; and ready, too
 	for end := t.Now().Add(limit); ; {
 		a, err := t.poll(node, report.Restart)
@@ -95,13 +100,18 @@ func (t *attempt) activate(node, sum string) error {
 		}
 		if inEffect && a.Health.Ready {
 			since = cmp.Or(since, now)
-			faults := a.Health.faultsSince(was.Health.withEmptyPools(newPools))
+			faults := a.Health.faultsSince(expected)
+			if len(faults) == 0 {
+				faults = a.Health.worseRoutes(was.Health, pools, nil)
+			}
 			switch late := now.Sub(since) > report.Settle+warmup; {
-			case len(faults) == 0 && now.Sub(since) >= report.Settle:
+			case len(faults) == 0 && now.Sub(since) >= settle:
 				t.Say(node + ": in effect")
-				t.noteFailing(node, a.Health)
+				if settle == report.Settle {
+					t.noteFailing(node, a.Health)
+				}
 				if node == t.Self {
-					t.noteEmptyPools(newPools, a.Health)
+					t.noteEmptyPools(pools.NewPools, a.Health)
 				}
 				return nil
 			case late && t.force:
@@ -118,6 +128,16 @@ func (t *attempt) activate(node, sum string) error {
 			return err
 		}
 	}
+}
+
+// onlyRepairs says whether all balancers have each of these faults already, so that the changed checks can break nothing.
+func (t *attempt) onlyRepairs(awaited []string) bool {
+	for _, a := range t.before {
+		if slices.ContainsFunc(awaited, func(fault string) bool { return !slices.Contains(a.Health.Faults, fault) }) {
+			return false
+		}
+	}
+	return len(awaited) > 0
 }
 
 // UnhealthyError says that a balancer serves worse with the new version. Order.Force accepts that.

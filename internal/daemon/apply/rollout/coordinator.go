@@ -11,8 +11,6 @@ import (
 
 const (
 	pollInterval = 200 * time.Millisecond
-	// busyWait is how long a command waits for balancers that are still changing their configuration.
-	busyWait = 30 * time.Second
 	// silenceLimit is how long a balancer may give no answer, and restartSilence the same while it restarts.
 	silenceLimit   = 8 * time.Second
 	restartSilence = 45 * time.Second
@@ -140,39 +138,9 @@ func (c *Coordinator) fetch(q Request) (bundle []byte, sum string, err error) {
 	return nil, "", err
 }
 
-// survey returns how the balancers stand, once none of them is changing its configuration.
-func (c *Coordinator) survey() (answers, error) {
-	start, said, waits := c.Now(), false, c.newAttempt("", false, nil, nil)
-	for {
-		all, err := c.callAll(Request{Op: OpInfo, Health: true, Disk: true})
-		if err != nil {
-			return nil, err
-		}
-		for _, node := range c.Nodes {
-			switch a := all[node]; {
-			case a.Trial.Held():
-				return nil, fmt.Errorf("version %d waits for its confirmation; first run 'tandem confirm' or 'tandem rollback'", a.Trial.Line.Head().Number)
-			case a.Trial != nil || a.Want != nil:
-				err = fmt.Errorf("%s is changing its configuration; try again when that is done", node)
-				if !said && c.Now().Sub(start) >= sayWaitAfter {
-					said = true
-					c.Say(fmt.Sprintf("%s is still changing its configuration; this waits up to %v for that", node, busyWait))
-				}
-				waits.sayWait(node, a.Wait)
-			}
-		}
-		if err == nil || c.Now().Sub(start) > busyWait {
-			return all, err
-		}
-		if err := c.Sleep(pollInterval); err != nil {
-			return nil, err
-		}
-	}
-}
-
 // Apply rolls a version out to all balancers. If one of them fails, all roll back.
 func (c *Coordinator) Apply(o Order) (Result, error) {
-	before, err := c.survey()
+	before, err := c.survey(o)
 	if err != nil {
 		return Result{}, err
 	}
@@ -185,7 +153,8 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 		return Result{}, c.refuse(o, err)
 	}
 	r := c.show(before, checked, o.Sum)
-	err = errors.Join(c.objection(before, o.Sum), o.review(o.Bundle, before[c.Self].Line), c.unapplied(before, checked, o), c.harm(before, checked, r), c.refusedByClients(checked, o))
+	err = errors.Join(c.objection(before, o.Sum), o.review(o.Bundle, before[c.Self].Line), c.unapplied(before, checked, o), c.harm(before, checked, r), c.refusedByClients(checked, o),
+		c.deadEnds(before, checked, o))
 	if !o.Force && (err != nil || o.DryRun) { // whoever considers --force must know this, too
 		err = errors.Join(err, c.foresee(before, r))
 	}

@@ -23,6 +23,7 @@ const (
 	OpCommit   Op = "commit"   // ID
 	OpAbort    Op = "abort"    // ID, Why
 	OpRefused  Op = "refused"  // User, Why: a command has refused some files, which is only recorded
+	OpHurry    Op = "hurry"    // a restart that is under way cuts its connections; version 1.6 does not know it
 )
 
 // Request is a question or an order to a balancer.
@@ -89,6 +90,8 @@ type Health struct {
 	Serving     []string `json:"serving,omitempty"`  // frontends
 	Unserved    []string `json:"unserved,omitempty"` // frontends whose own pool has no backend
 
+	Closed []string `json:"closed,omitempty"` // pools in maintenance; version 1.6 reports none
+
 	VIPs  []netip.Addr  `json:"vips,omitempty"`  // of its configuration
 	Open  []string      `json:"open,omitempty"`  // its connections, such as "2 connections at :5432"
 	Drain time.Duration `json:"drain,omitempty"` // how long a restart waits for them
@@ -102,6 +105,9 @@ type Health struct {
 
 // EmptyPool returns the fault of a pool without a backend.
 func EmptyPool(name string) string { return "the pool " + name + " has no backend that is up" }
+
+// FailingTrack returns the fault of a track that fails.
+func FailingTrack(name string) string { return "the track " + name + " fails" }
 
 // withEmptyPools returns h as if it had had these pools already, without backends.
 func (h Health) withEmptyPools(pools []string) Health {
@@ -136,6 +142,13 @@ type Report struct {
 	Cuts     bool          `json:"cuts,omitempty"`   // a change breaks open connections
 	Keys     KeyStep       `json:"keys,omitempty"`
 	NewPools []string      `json:"new_pools,omitempty"` // they wait for their apps, so they may be empty
+
+	// Version 1.6 reports none of these.
+	Reroutes     []Reroute `json:"reroutes,omitempty"`
+	AddedPools   []string  `json:"added_pools,omitempty"`
+	ChangedPools []string  `json:"changed_pools,omitempty"` // the version may bring their backends up
+	IdlePools    []string  `json:"idle_pools,omitempty"`    // they are new or go out of use, and get no clients
+	Awaited      []string  `json:"awaited,omitempty"`       // the faults that may take Settle to show
 
 	Taken map[netip.Addr]string `json:"taken,omitempty"` // the MACs of hosts that answer for its new VIPs
 	Edits []Edit                `json:"edits,omitempty"`

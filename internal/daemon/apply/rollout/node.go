@@ -52,6 +52,8 @@ type Host interface {
 	// Restart makes the balancer hand over, end and start again. It may return before that. With ifClientsFollow, it fails
 	// and the balancer stays if they do not arrive at its successor.
 	Restart(ifClientsFollow bool) error
+	// Hurry ends the wait of that restart for open connections, which are cut.
+	Hurry()
 	Health() Health
 
 	// Ask sends a request to all peers, and returns the answers of those that give one.
@@ -129,6 +131,8 @@ func (n *Node) Handle(q Request) Response {
 		}
 	case OpRefused:
 		n.host.Record(Event{What: "refused", Version: Version{User: q.User, Node: n.name}, Why: q.Why})
+	case OpHurry:
+		n.host.Hurry()
 	case OpBegin:
 		err = n.begin(q, nil)
 	case OpActivate, OpHold, OpCommit, OpAbort:

@@ -11,6 +11,9 @@ import (
 // else the last apply or reload. o has no files.
 func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 	t, all, err := c.waiting()
+	if err == nil && t == nil { // the version that is on its way may become the last one
+		all, err = c.survey(o)
+	}
 	if err != nil {
 		return Result{}, err
 	}

@@ -151,8 +151,9 @@ func TestACommandSaysThatItWaitsForAnotherChange(t *testing.T) {
 	w.mustApply(0, "vip", confirm)
 	w.machines[0].drain, w.machines[1].drain, w.said = 4*time.Minute, 4*time.Minute, nil
 	w.pass(70 * time.Second)
-	w.refused(0, "other", "is changing its configuration")
-	if said := strings.Join(w.said, "\n"); !strings.Contains(said, "waits up to 30s") || !strings.Contains(said, "waits for 1 connection") {
+	w.mustApply(0, "other")
+	w.allHave("other")
+	if said := strings.Join(w.said, "\n"); !strings.Contains(said, "with --force, which cuts them") || !strings.Contains(said, "waits for 1 connection") {
 		t.Errorf("it has said %q", said)
 	}
 }

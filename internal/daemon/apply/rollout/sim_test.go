@@ -237,6 +237,12 @@ func (m *machine) Restart(bool) error {
 	return nil
 }
 
+func (m *machine) Hurry() {
+	if soon := m.w.now.Add(time.Second + goneFor); m.backAt.After(soon) {
+		m.backAt, m.warmAt, m.drain = soon, soon.Add(warmsFor), 0
+	}
+}
+
 func (m *machine) Health() Health {
 	h := Health{Ready: m.runs(), Active: m.active, Lossless: true, Needed: m.w.everyVoteNeeded}
 	h.Spare = slices.ContainsFunc(m.w.machines, func(o *machine) bool { return o != m && o.looksFit() && !strings.Contains(o.inEffect, "unfit") })
