@@ -12,8 +12,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
-// Backend is one running app of a pool. Its life begins with the Pool.Set that brings its ID and address. After
-// the Set that leaves it out, its life ends with its last request.
+// Backend is one running app of a pool. It is created by the first Pool.Set that lists its ID and address. Once a later
+// Set leaves it out, it lives on until its last request has ended.
 type Backend struct {
 	id     string
 	addr   netip.AddrPort
@@ -22,7 +22,7 @@ type Backend struct {
 	pool   *Pool
 
 	name              atomic.Pointer[string] // BackendConfig.Name
-	withoutSNI        atomic.Bool            // see tlsClient.check
+	withoutSNI        atomic.Bool            // TLS connections to it omit SNI; see tlsClient.check
 	configuredWeight  atomic.Int32           // the weight given to Pool.Set, times weightScale
 	weight            atomic.Int32           // the weight that policies use: less during a slow start
 	drain             atomic.Bool
@@ -34,12 +34,12 @@ type Backend struct {
 	checkPort         atomic.Uint32                // BackendConfig.CheckPort
 	ownMaxConn        atomic.Int64                 // BackendConfig.MaxConn; 0: the pool's limit applies
 	closed            atomic.Uint64                // BackendConfig.Closed
-	sticky            atomic.Pointer[stickyTokens] // its cookie values for the latest poolView; nil: it has none
+	sticky            atomic.Pointer[stickyTokens] // its sticky cookie's values in the latest poolView, or nil
 	cookie            string                       // BackendConfig.Cookie; the pool's mu guards it
 	ejection          atomic.Pointer[ejection]     // nil unless it is ejected as an outlier
-	hedgeExtra        atomic.Int64                 // see hedgeDelay
-	workersWanted     atomic.Int64                 // see engine.freeWorker
-	silenceCountedAt  atomic.Int64                 // see observeSilence
+	hedgeExtra        atomic.Int64                 // the time.Duration that hedgeDelay adds to hedgeAfter
+	workersWanted     atomic.Int64                 // idle connections to be closed; see engine.freeWorker
+	silenceCountedAt  atomic.Int64                 // when observeSilence last counted a timeout as an error
 	ejections         atomic.Uint64                // how often it has been ejected
 	checks            atomic.Uint64                // how many health checks it has had
 	failedChecks      atomic.Uint64                // how many of those checks have failed
@@ -65,11 +65,11 @@ type Backend struct {
 	checking checkState
 
 	downBecause atomic.Pointer[string] // see BackendConfig.downBecause; nil: its checks decide
-	upElsewhere atomic.Bool            // it is in PeerView.Up of a pool with CloseOnDown
+	upElsewhere atomic.Bool            // another balancer sees it up (PeerView.Up); only with CloseOnDown
 	lost        atomic.Bool            // closeLost has closed its connections; changed only under Pool.mu
 
-	// reservations counts the requests that hold a place within the backend's MaxConn. All loops write it, so it lies
-	// in another cache line than the fields that each request reads.
+	// reservations counts the requests that count against the backend's MaxConn. All loops write it, so it is kept off
+	// the cache lines of the fields that every request reads.
 	reservations atomic.Int64
 	_            [56]byte
 }
@@ -77,7 +77,7 @@ type Backend struct {
 // requestError is what went wrong with a request.
 type requestError struct {
 	kind failureKind
-	err  error // nil if kind says it all
+	err  error // the cause; nil if kind alone describes the failure
 	at   time.Time
 }
 
@@ -88,7 +88,7 @@ type healthStatus struct {
 	suspect bool
 	outage  outage
 	since   time.Time // when up last changed
-	refused bool      // the last check got a bad answer, so checks by other balancers would fail too
+	refused bool      // the last check got an answer that fails it, so other balancers' checks would fail too
 	full    bool      // the server refused the last check because it has too many connections
 	reason  string
 	failure check.Failure
@@ -108,7 +108,7 @@ func notChecked(now time.Time) *healthStatus {
 type backendSlot struct {
 	credit       int           // its current credit in smooth weighted round robin
 	turn         uint64        // the virtual time of its next turn, for round robin in a large pool
-	conns        upstreams     // kept and busy connections
+	conns        upstreams     // this loop's connections to the backend, idle and in use
 	lastRead     time.Duration // when this loop last received bytes from the backend
 	responseTime time.Duration // a moving average
 	count        backendCounts
@@ -236,7 +236,7 @@ func (b *Backend) received() (n uint64) {
 // maxBusy is how long after going down a backend may still be working on requests that this proxy has sent to it.
 const maxBusy = 30 * time.Second
 
-// busy returns BackendSnapshot.Busy.
+// busy reports whether the backend is down or ejected but still answers; see BackendSnapshot.Busy.
 func (b *Backend) busy(st *healthStatus) bool {
 	switch {
 	case st.up:
@@ -292,7 +292,8 @@ func (b *Backend) recordFailure(n *backendCounts, outlier *OutlierConfig, kind f
 	switch {
 	case ours, kind == unacked: // a late acknowledgement is only a suspicion, and not an error of the backend
 	case isRefusal(err) && (b.failure.Load() != nil || b.status.Load().suspect):
-		// The trouble is known already. For outlier detection, the requests that meet one outage count as one error.
+		// The backend's failure has already been reported. So skip outlier detection, for which all requests that fail
+		// in one outage count as one error.
 		b.reportFailure(err)
 	case kind.isSilence(err):
 		now := b.pool.proxy.engine.now()
@@ -373,10 +374,12 @@ func (c *BackendCounters) add(n *backendCounts) {
 	c.Errors.Timeout += n.errTimeout.Load()
 }
 
-// weightScale multiplies the weights that policies use, so that a weight of 1 can start slowly, too.
+// weightScale multiplies the weights that policies use. Weights are integers, so without it a slow start could not
+// reduce a configured weight of 1.
 const weightScale = 16
 
-// rampSteps is the number of steps in which a weight grows. minRampStep is the shortest time between two steps.
+// rampSteps is the number of steps in which a weight grows during a slow start. minRampStep is the shortest time
+// between two steps.
 const (
 	rampSteps   = 50
 	minRampStep = 20 * time.Millisecond
@@ -407,7 +410,8 @@ func (b *Backend) updateWeight(now time.Time) (again time.Duration) {
 	return again
 }
 
-// rampUp is called by the checker during a slow start. It returns after how long to call it again; 0 at the end.
+// rampUp updates the weight during a slow start. It returns how long the checker should wait before calling it again,
+// or 0 when the slow start is over.
 func (b *Backend) rampUp(now time.Time) (again time.Duration) {
 	again = b.updateWeight(now)
 	if v := b.pool.view.Load(); again > 0 && (len(v.avail) > maxScanned || v.cfg.Policy == "hash") {
@@ -416,8 +420,8 @@ func (b *Backend) rampUp(now time.Time) (again time.Duration) {
 	return again
 }
 
-// A backend in maintenance is one that drains and is not checked. So it keeps its connections and its counters. When the
-// maintenance ends it counts as new, and gets requests after one good check.
+// A backend in maintenance is one that drains and is not checked. So it keeps its connections and its counters. When
+// the maintenance ends it counts as new, and gets requests once it has passed one check.
 
 // forMaintenance returns the configuration that a backend has during its maintenance.
 func (c BackendConfig) forMaintenance() BackendConfig {

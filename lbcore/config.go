@@ -42,8 +42,8 @@ type Config struct {
 	// bounds them. Loops that accept at the same moment may exceed it, by one each.
 	TotalMaxConns int
 	// Memory, if not nil, gives the process a memory budget. It is called up to 50 times a second. Near the budget, the
-	// Proxy reads less ahead, compresses nothing, and forces garbage collections. Then it closes slow connections that
-	// have a backlog. If other connections still fill the budget, it refuses new connections.
+	// Proxy reads less ahead, compresses nothing, and forces garbage collections. If that is not enough, it closes slow
+	// connections that have a backlog. If other connections still fill the budget, it refuses new connections.
 	Memory func() MemoryLimits
 	// IdleChanges, if not nil, receives a report when a browser's connection has been idle for 0.1 s, and when it
 	// ceases to be idle. The channel must be buffered. At most 2,560 changes are reported in a second, and none while
@@ -57,25 +57,26 @@ type Config struct {
 type FrontendConfig struct {
 	// Name identifies the frontend across SetFrontends.
 	Name string
-	// Listeners are descriptors of TCP sockets that already listen, one for each loop: loop i modulo Loops
-	// serves listener i. If there are several, they must be made with SO_REUSEPORT. The Proxy makes none
-	// itself. It owns them from the moment SetFrontends succeeds, and sets O_NONBLOCK and TCP_NODELAY. When a
-	// later set leaves a listener out, the Proxy accepts the connections that are queued on it, and closes it.
+	// Listeners are descriptors of TCP sockets that already listen, usually one for each loop. Listener i is served by
+	// loop i % Loops. If there are several, they must be made with SO_REUSEPORT. The Proxy makes none itself. It owns
+	// them from the moment SetFrontends succeeds, and sets O_NONBLOCK and TCP_NODELAY. When a later SetFrontends leaves
+	// a listener out, the Proxy accepts the connections that are queued on it, and closes it.
 	//
 	// Do not pass the Fd of an os.File, which the garbage collector closes. Use NetListeners instead.
 	Listeners []int
 	// NetListeners are further listeners, as net.Listen returns them for TCP. When SetFrontends succeeds, the Proxy
-	// has taken their sockets over, and they are closed for the caller. To keep one, name it in each later set.
+	// takes over their sockets, and the caller's net.Listener values are closed. To keep listening on a socket, pass
+	// the same value to each later SetFrontends.
 	NetListeners []net.Listener `json:"-"`
 	// Pool names the pool that serves the requests. If there is no such pool, they are answered with 503.
 	Pool     string
 	Limits   Limits
 	Timeouts FrontendTimeouts
-	// Forwarded says which fields tell backends the client's address: "x-forwarded" (the default), "forwarded",
-	// "both" or "none". What clients write there about themselves is dropped in any case.
+	// Forwarded says which header fields tell backends the client's address: "x-forwarded" (the default), "forwarded",
+	// "both" or "none". Whatever the setting, the values that a client itself sends in these fields are dropped.
 	Forwarded string
-	// Trusted are the networks of proxies in front of this one, at most route.MaxNetworks. What they write into those
-	// fields goes on, with our own entry after it.
+	// Trusted are the networks of proxies in front of this one, at most route.MaxNetworks. The client addresses that
+	// those proxies send in X-Forwarded-For or Forwarded are passed on, followed by this proxy's own entry.
 	Trusted []netip.Prefix
 	// Via is the pseudonym that requests get in the field Via (RFC 9110, 7.6.3), at most MaxVia bytes of visible ASCII.
 	// If it is empty, no such field is added. Some servers do not compress their responses to requests with a Via
@@ -84,11 +85,12 @@ type FrontendConfig struct {
 	// Mode is ModeHTTP (the default) or ModeTCP. A TCP connection is a tunnel: see Timeouts.Tunnel. If no
 	// backend is up, it is reset.
 	Mode Mode
-	// SNI sends connections to pools by the server name that they ask for. It is for ModeTCP without TLS.
-	// Connections that ask for no such name go to Pool. At most MaxSNIRoutes.
+	// SNI chooses a connection's pool by the server name in its TLS ClientHello. It applies to ModeTCP frontends that
+	// do not terminate TLS. A connection that matches no route goes to Pool. At most MaxSNIRoutes.
 	SNI []SNIRoute
-	// PlainPool gets the connections that do not begin with TLS, or send nothing within Timeouts.Header. It is for
-	// ModeTCP without TLS. If it is empty, such connections are reset if SNI has routes, and otherwise go to Pool.
+	// PlainPool gets the connections that do not begin with a TLS handshake, and those that stay silent for
+	// Timeouts.Header. It applies to ModeTCP frontends that do not terminate TLS. If PlainPool is empty, such
+	// connections go to Pool, unless SNI has routes: then they are reset.
 	PlainPool string
 	// AcceptProxy are the networks of proxies whose connections must begin with a header of the PROXY protocol,
 	// version 1 or 2. No other connection may begin with one. At most MaxAcceptProxy.
@@ -99,7 +101,7 @@ type FrontendConfig struct {
 	MaxConn int
 	// Sources limits the connections and requests of each source, which is a client's address or IPv6 network.
 	Sources SourceLimits
-	// TLS is for TLS with clients, below HTTP or TCP; nil: they use none.
+	// TLS makes the frontend terminate TLS, in ModeHTTP or ModeTCP. With nil, it does not.
 	TLS *TLSConfig
 	// HTTP2 is for HTTP/2 with clients of ModeHTTP.
 	HTTP2 HTTP2Config
@@ -123,8 +125,8 @@ type FrontendConfig struct {
 	// request. At most route.MaxFilters. Filters need ModeHTTP, and are not allowed if RedirectHTTPS redirects every
 	// request.
 	Filters []route.Filter
-	// KeySecret salts the digests by which route.Filter.KeyRate counts keys, so that nobody who sees a SourceCount can
-	// test guesses of a key against it. Proxies that share their counts need the same secret.
+	// KeySecret salts the hashes under which route.Filter.KeyRate counts requests per key. The salt keeps anyone who
+	// sees such a hash in a SourceCount from guessing the key. Proxies that share their counts need the same secret.
 	KeySecret []byte
 	// Auth has the users whose passwords rules can ask for.
 	Auth []Auth
@@ -145,7 +147,8 @@ type FrontendConfig struct {
 	// HostHeader is a header field, such as X-Forwarded-Host, that tells backends the host that the client has
 	// asked for. It replaces what the client has sent there; empty: none.
 	HostHeader string
-	// RawPaths makes Rules compare paths as clients write them, and refuse none as ambiguous: see route.CompileFrontend.
+	// RawPaths makes Rules match a path exactly as the client has sent it. No path is then refused as ambiguous; see
+	// route.CompileFrontend.
 	RawPaths bool
 	// ResponseHeaders are set on every final response, and replace the backend's fields of the same name. At most
 	// 64. Fields that frame a message or belong to a connection are not allowed.
@@ -179,7 +182,7 @@ type BackendConfig struct {
 	Backup bool
 	// Drain lets requests in flight end, and gives the backend no new ones.
 	Drain bool
-	// KeepSticky exempts from Drain the requests that stick to the backend by their cookie (PoolConfig.Sticky).
+	// KeepSticky lets a draining backend still get the requests whose sticky cookie names it (PoolConfig.Sticky).
 	KeepSticky bool
 	// StickyOnly means that the backend gets only requests that stick to it by their cookie
 	// (PoolConfig.Sticky).
@@ -363,21 +366,26 @@ func visible(s string) bool {
 }
 
 // PoolConfig describes a pool; [Pool.Set] gives it its backends. Only Name is required. For production, also set
-// RestartWait and RetryBudget. The tandem command uses 3 s, and a Percent of 20 with a PerSecond of 10.
+// RestartWait and RetryBudget. The tandem command uses a RestartWait of 3 s, and a RetryBudget with Percent 20 and
+// PerSecond 10.
 type PoolConfig struct {
 	// Name identifies the pool across SetPools.
 	Name string
-	// Policy is "roundrobin" (smooth weighted; the default), "leastconn", "random" (the
-	// better of two), "hash" (the same backend for the same key) or "first" (the first that has
-	// room: see MaxConn).
+	// Policy chooses the backend for each request:
+	//   - "roundrobin" (the default): smooth weighted round robin.
+	//   - "leastconn": the least loaded backend.
+	//   - "random": the better of two randomly chosen backends.
+	//   - "hash": the same backend for the same key.
+	//   - "first": the first backend that is below its MaxConn.
 	Policy   string
-	Hash     HashConfig // of the policy "hash"
+	Hash     HashConfig // settings for the policy "hash"
 	Check    CheckConfig
 	Timeouts PoolTimeouts
 	// Sticky makes clients return to the backend that answered them; nil: they do not.
 	Sticky *StickyConfig
-	// SlowStart is how long the weight of a backend that came up grows, evenly from 1; up to 1 h. 0 means that
-	// it has its full weight at once. With the policy "hash", its share of the keys grows.
+	// SlowStart is the time, at most 1 h, over which a backend's weight grows evenly from 1 to its full value after the
+	// backend has come up. 0 means that it starts with its full weight. With the policy "hash", its share of the keys
+	// grows.
 	SlowStart time.Duration
 	// MaxConn bounds the requests in flight to a backend, on all loops together, up to MaxMaxConn. Tunnels
 	// count as long as they last. 0 means no bound.
@@ -385,8 +393,8 @@ type PoolConfig struct {
 	// Queue bounds the requests that wait while every backend has reached MaxConn, on all loops together; 0 to
 	// MaxQueue; nil means DefaultQueue. Further requests are answered with 503.
 	Queue *int
-	// QueueTimeout is how long a request may wait there (default 5 s, 10 ms to 10 min). Then it is answered
-	// with 503.
+	// QueueTimeout is how long a request may wait in the queue before it is answered with 503: 10 ms to 10 min, default
+	// 5 s.
 	QueueTimeout time.Duration
 	// PanicThreshold is the percentage of backends that must be up, up to 100. While fewer are up, all of them
 	// get requests, whatever their checks say. 0 means that only those that are up ever get requests.
@@ -400,32 +408,37 @@ type PoolConfig struct {
 	// unless RestartWait is set.
 	RetryDelay time.Duration
 	// RestartWait gives an app time to restart. For this long after a backend first refuses a connection, its sticky
-	// clients wait for it, and no backup replaces it. A request that no other backend can serve keeps trying for at
-	// least this long, and then until its backend is down, for up to 10 s. Requests also wait after the pool's last
-	// backend has drained or left. RestartWait has no effect if RetryDelay is set, or if Retries is 0.
+	// clients wait for it, and no backup replaces it.
+	//
+	// A request that no other backend can serve keeps retrying for RestartWait. It goes on beyond that while the
+	// backend may still be restarting, but only until it has waited 10 s in total.
+	//
+	// When the pool's last backend drains or leaves, requests wait for a new backend during the next 2 * RestartWait.
+	//
+	// RestartWait has no effect if RetryDelay is set, or if Retries is 0.
 	RestartWait time.Duration
 	// Outlier ejects backends that fail requests.
 	Outlier OutlierConfig
 	// OneBackup means that only the first backup that is up gets requests, in the order of Pool.Set.
 	OneBackup bool
 	// CloseOnDown closes the connections to a backend that goes down or leaves the pool, together with the requests on
-	// them. It is for databases whose clients must not stay with a server that is no longer the leader. A backend keeps
-	// its connections if it merely has too many of them, or if it is silent here but up at another balancer: see
-	// PeerView.
+	// them. It is for databases whose clients must not stay with a server that is no longer the leader. There are two
+	// exceptions, in which a backend keeps its connections: it fails checks only because it has too many connections,
+	// or it does not answer this balancer while another one sees it up (see PeerView).
 	CloseOnDown bool
 	// Failback says what happens when a preferred backend returns. Empty means FailbackNew.
 	Failback Failback
 	// ErrorPages take precedence over those of the frontend, once a request has been given to this pool.
 	ErrorPages map[int]ErrorPage
-	// SendProxy makes each connection to a backend begin with a header of the PROXY protocol of this version, 1 or 2; 0
-	// means no header. Each connection then serves only one request or TCP connection, unless its client authenticates
-	// on it by NTLM or Negotiate. Checks also send a header, which names no client, unless they use a port of their
-	// own.
+	// SendProxy is the version of the PROXY protocol header, 1 or 2, with which each connection to a backend begins. 0
+	// means no header. With a header, a backend connection serves only one request or TCP connection, unless the client
+	// authenticates on it by NTLM or Negotiate. Health checks send a header that names no client. Checks on a separate
+	// port send no header.
 	SendProxy int
 	// Protocol is ProtocolHTTP1 (the default) or ProtocolHTTP2, which gRPC needs. Without TLS, HTTP/2 begins
 	// without asking the backend (prior knowledge).
 	Protocol Protocol
-	// TLS is for TLS with backends, also in checks; nil: they use none.
+	// TLS makes connections to backends use TLS, including those of health checks. nil means no TLS.
 	TLS *BackendTLS
 	// MaxIdle bounds the idle connections kept per loop and backend, 1 to
 	// 10,000. 0 means 1000.

@@ -13,7 +13,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
-// ErrNoBackend is returned by Pool.Acquire if no backend is up and has room, apart from those that were tried.
+// ErrNoBackend is returned by Pool.Acquire if every backend is unavailable, at its MaxConn, or already tried.
 var ErrNoBackend = errors.New("lbcore: no backend is up")
 
 // Pool is a named set of backends with one policy and one check.
@@ -28,18 +28,18 @@ type Pool struct {
 
 	waiting      atomic.Int64 // requests in the queues of all loops
 	deferred     atomic.Int64 // the waiting requests whose clients have given up; see queueKey
-	overtakes    atomic.Int64 // requests that have overtaken the deferred ones in a row; see maxOvertakes
+	overtakes    atomic.Int64 // requests served in a row ahead of the deferred ones; see maxOvertakes
 	turnAt       atomic.Int64 // when a queued request last got a backend, by the clock of the loops
 	ejectRefused atomic.Uint64
 	keepsShare   atomic.Bool   // see KeepShare
 	carriesTCP   atomic.Bool   // the pool has carried a TCP session, so using a backup could split the writes to a database
 	checkID      checkIdentity // identifies the pool's check configuration; only the checker uses it
 
-	// Subrequests that find all backends full wait in line by sending to turn, which has room for one. The subrequest
-	// at the front then waits on freed, which signals that a backend may have room.
+	// Subrequests that find all backends full line up by sending to turn, a channel of capacity 1. The one whose send
+	// has succeeded is first in line. It waits on freed, which signals that a backend may have room.
 	turn, freed chan struct{}
 
-	mu              sync.Mutex // guards the fields below, and the last slot of backends and policies
+	mu              sync.Mutex // guards the fields below, and the last slot (Acquire's) of each backend and of policies
 	cfg             *PoolConfig
 	policies        []policy // one per slot
 	tls             *tlsClient
@@ -56,9 +56,9 @@ type Pool struct {
 	publishTimer    *time.Timer     // publishes delayed changes (see publishDelay); nil if there are none
 }
 
-// Publishing a change scans all backends, or rebuilds the hash table. After a start every backend changes at about the
-// same time, so in a pool of more than manyBackends, or of the policy "hash", changes wait for publishDelay and are
-// published together.
+// Publishing a change is costly: it scans all backends, or rebuilds the hash table. And at startup all backends change
+// state at about the same time. So some pools collect changes for publishDelay and publish them together: those with
+// more than manyBackends backends, and those with the policy "hash".
 const (
 	manyBackends = 256
 	publishDelay = 2 * time.Millisecond
@@ -75,7 +75,7 @@ type poolView struct {
 	sticky *stickyView // nil: no sticky sessions
 	slots  []poolSlot  // shared with the Pool: unlike the rest of this view, these counters change
 
-	listed       bool          // Set was called
+	listed       bool          // Pool.Set has been called at least once
 	awaitedUntil time.Duration // until this time (loops' clock), a request that finds no backend waits for one
 }
 
@@ -129,10 +129,13 @@ func (p *Pool) configureTLS() {
 // Name returns the name given to SetPools.
 func (p *Pool) Name() string { return p.name }
 
-// Set replaces the backends. New ones are checked at once and used after one good check. Those with the same ID and
-// address keep health and counters. Those left out get no new requests and finish those in flight, unless the pool has
-// CloseOnDown and no other backend at their address. If IDs are duplicate or backends invalid, all errors are
-// reported and nothing changes.
+// Set replaces the backends. A new backend is checked immediately, and gets requests once it has passed one check. A
+// backend with an unchanged ID and address keeps its health and counters.
+//
+// A backend that is left out gets no new requests, and finishes those in flight. With CloseOnDown its connections are
+// closed instead, unless another backend of the pool has the same address.
+//
+// If an ID is given twice or a backend is invalid, Set returns all errors and changes nothing.
 func (p *Pool) Set(backends []BackendConfig) error {
 	set := make([]BackendConfig, len(backends))
 	seen := make(map[string]bool, len(backends))
@@ -166,9 +169,9 @@ func (p *Pool) Set(backends []BackendConfig) error {
 	return nil
 }
 
-// SetMaintenance names the backends that Set leaves out only for a time. They stay in the pool with their counters, but get
-// no requests and no checks. With CloseOnDown their connections finish all the same, unless another backend becomes the
-// selected one: see Failback. Call it before Set.
+// SetMaintenance names the backends that the next Set leaves out only temporarily, so call it before Set. These
+// backends stay in the pool with their counters, but get no requests and no checks. Even with CloseOnDown their
+// connections stay open, unless the pool selects another backend to get all connections (see Failback).
 func (p *Pool) SetMaintenance(backends []BackendConfig) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -291,8 +294,7 @@ func (p *Pool) publishLater() {
 	p.proxy.notifyChange()
 }
 
-// reconfigure changes policy, check and timeouts; running checks take them up
-// at their next round.
+// reconfigure replaces the pool's configuration. Running health checks use the new one from their next round on.
 func (p *Pool) reconfigure(cfg PoolConfig) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -313,7 +315,7 @@ func (p *Pool) close() {
 // Lease is the right to send one request to one backend.
 type Lease struct {
 	b        *Backend
-	reserved bool // a place within its maxconn was taken
+	reserved bool // the lease counts against the backend's MaxConn, so Done must call unreserve
 	done     atomic.Bool
 }
 
@@ -372,8 +374,8 @@ func newLease(got pickResult) *Lease {
 	return &Lease{b: got.b, reserved: got.reserved}
 }
 
-// Backends yields the backends in the order of Set. Each value is valid only until the next one, so that thousands of
-// them cost no memory.
+// Backends yields a snapshot of each backend, in the order of Set. To save memory in large pools it reuses one
+// BackendSnapshot, so each pointer is valid only until the next iteration.
 func (p *Pool) Backends() iter.Seq[*BackendSnapshot] {
 	return func(yield func(*BackendSnapshot) bool) {
 		p.mu.Lock()
@@ -401,7 +403,8 @@ func (p *Pool) snapshot() PoolSnapshot {
 	return s
 }
 
-// snapshotOf adds to the snapshot of a backend what only its pool knows.
+// snapshotOf returns b's snapshot, including the fields that depend on the pool. inherited counts, by address, the
+// connections still open to removed backends. Those at b's address are counted as b's.
 func (v *poolView) snapshotOf(b *Backend, inherited map[string]int64) BackendSnapshot {
 	s := b.snapshot()
 	if inherited != nil {
@@ -468,22 +471,25 @@ func (p *Pool) healthChanged(b *Backend, st *healthStatus, since time.Time) {
 }
 
 // tiers are the backends of a pool that get requests. Usually these are the regular backends that are up, or the
-// backups if no regular backend is up. If fewer than PanicThreshold percent are up, all regular backends that have ever
-// been checked get requests. Faulty checks or an overload are then more likely than so many real failures at once (like
-// Envoy's panic threshold).
+// backups if no regular backend is up.
+//
+// If fewer than PanicThreshold percent are up, the pool is in panic mode, as in Envoy: all regular backends that have
+// ever been checked get requests. The reason is that faulty checks or an overload are more likely than so many real
+// failures at the same time.
 type tiers struct {
 	avail     []*Backend
 	onBackups bool // avail holds the backups
 	panicMode bool // avail holds all regular backends, whatever their checks say
-	unchecked bool // the first check of a backend has not ended yet
+	unchecked bool // some backend is still waiting for the result of its first check
 
 	stickOnly  []*Backend // get requests that stick to them, and no others
 	avoided    []*Backend // suspects, which get only sticky requests, and requests with no other backend left
-	spares     []*Backend // backups that are up, but not in use: the last resort of a request that was refused
+	spares     []*Backend // unused backups that are up; a refused request tries them as a last resort
 	allSuspect bool       // all backends in avail are suspect, so none is avoided
 }
 
-// avoidSuspects takes the suspects out of avail, unless all are suspect: then the fault is probably on this side.
+// avoidSuspects moves the suspect backends from avail to avoided. If all are suspect it moves none, since the fault is
+// then probably on the proxy's side.
 func (t *tiers) avoidSuspects() {
 	var trusted, suspects []*Backend
 	for _, b := range t.avail {
@@ -500,7 +506,8 @@ func (t *tiers) avoidSuspects() {
 	}
 }
 
-// tiersOf returns the tiers. threshold is in percent; 0 means never. Draining backends do not count.
+// tiersOf sorts backends into tiers. threshold is PoolConfig.PanicThreshold, in percent; 0 disables panic mode.
+// Draining backends do not count toward that percentage.
 func tiersOf(backends []*Backend, threshold int) (t tiers) {
 	var backups, known []*Backend
 	for _, b := range backends {
@@ -537,7 +544,7 @@ func tiersOf(backends []*Backend, threshold int) (t tiers) {
 	return t
 }
 
-// logTierChange logs when another kind of backends begins to get requests.
+// logTierChange logs when the pool enters or leaves panic mode, and when it starts or stops using its backups.
 func (p *Pool) logTierChange(old, now tiers) {
 	if now.panicMode == old.panicMode && now.onBackups == old.onBackups {
 		return
@@ -580,8 +587,8 @@ func (b *Backend) maxConn() int64 {
 	return int64(b.pool.view.Load().cfg.MaxConn)
 }
 
-// reserve takes a place within the backend's maxConn, and ok reports whether there was room. held is true if the caller
-// must give the place back with unreserve. It is false if the backend has no limit.
+// reserve counts one more request against the backend's maxConn. ok reports whether there was room. held reports
+// whether the caller must call unreserve later; a backend without a limit counts nothing, so held is then false.
 func (b *Backend) reserve() (ok, held bool) {
 	maximum := b.maxConn()
 	if maximum == 0 {
@@ -605,7 +612,8 @@ func (b *Backend) unreserve() {
 	b.pool.wakeQueues()
 }
 
-// startWaiting counts one more waiting request, unless the limit is reached. Deferred requests have a limit of their own.
+// startWaiting counts one more queued request, or returns false if that would exceed limit. Deferred requests (see
+// queueKey) do not count toward limit, since they have a limit of their own.
 func (p *Pool) startWaiting(limit int) bool {
 	if p.waiting.Add(1)-p.deferred.Load() > int64(limit) {
 		p.stopWaiting()
@@ -623,8 +631,8 @@ func (p *Pool) stopWaiting() {
 
 func (p *Pool) onlyDeferredWait() bool { return p.waiting.Load() <= p.deferred.Load() }
 
-// wakeQueues makes every loop check whether its waiting requests can go on. Call it AFTER a place has become free. A
-// request is counted in p.waiting BEFORE its last look for a place, so no wake-up is lost.
+// wakeQueues makes every loop check whether its queued requests can now get a backend. Call it AFTER a backend has
+// gained room. A request adds itself to p.waiting BEFORE it looks for room one last time, so no wake-up is lost.
 func (p *Pool) wakeQueues() {
 	if p.waiting.Load() > 0 {
 		p.proxy.engine.wakeQueues(p)

@@ -64,13 +64,13 @@ type BackendSnapshot struct {
 	Addr   netip.AddrPort
 	Socket string // the path of a Unix socket, in place of Addr
 	Weight int    // as configured
-	Share  int    // the weight that counts now: less during a slow start
+	Share  int    // the effective weight, which is below Weight during a slow start
 	Backup bool   // gets requests only while no other is up
 	// MaxConn bounds the requests in flight; 0: there is no bound.
 	MaxConn int
 	State   State
 	Since   time.Time // when the backend entered State
-	// Reason says why the last check or connection failed; it is "" after a good one.
+	// Reason says why the last check or connection failed. It is "" after a check that passed.
 	Reason string
 	// Failure is Reason in a form that programs can evaluate.
 	Failure check.Failure
@@ -101,12 +101,12 @@ type BackendSnapshot struct {
 
 	Suspect bool // the backend is up, but an answer from it is overdue
 	Avoided bool // the backend is suspect, so new requests go to other backends unless they stick to this one
-	// Busy says that the backend is down or ejected but still answers, so the load from this proxy may be the cause. If
-	// an idle proxy sees the backend up, that does not show that the idle proxy has a better path to it.
+	// Busy says that the backend is down or ejected but still answers, so it may just be overloaded by this proxy. An
+	// idle proxy may then see the backend up without having a better network path to it.
 	Busy bool
 }
 
-// FrontendCounters only grow, except those named current.
+// FrontendCounters are totals that only grow, except for the fields marked "current", which are gauges.
 type FrontendCounters struct {
 	Accepted uint64 // connections
 	Current  int64  // current: connections
@@ -124,7 +124,7 @@ type FrontendCounters struct {
 	Errors  FrontendErrors
 	TLS     TLSCounters
 	HTTP2   HTTP2Counters
-	HTTP3   HTTP2Counters // each stream is a request; the limits on floods are left to quic-go
+	HTTP3   HTTP2Counters // each stream counts as a request; quic-go, not this package, limits floods
 
 	Compression CompressionCounters
 	Outcomes    Outcomes
@@ -139,7 +139,7 @@ type FrontendErrors struct {
 	NoBackend  uint64 // 503
 	BadGateway uint64 // 502
 	Timeout    uint64 // 504
-	HeaderTime uint64 // 408, and silent closes of idle or slow connections
+	HeaderTime uint64 // 408, or an idle or slow connection that was closed without a response
 	Aborted    uint64 // client went away during a request
 	Cut        uint64 // response cut off after it had begun
 	BadProxy   uint64 // no PROXY header, or a bad one, from a proxy that must send one
@@ -150,20 +150,20 @@ type FrontendErrors struct {
 	SourceDenied uint64 // 403, or a closed connection: the source's network is not allowed
 	SourceRate   uint64 // 429, or a closed connection: too many requests from this source
 	SourceConns  uint64 // 429, or a closed connection: too many open connections from this source
-	Full         uint64 // times that MaxConn was reached: clients waited
+	Full         uint64 // how often the frontend reached its MaxConn, so that clients had to wait
 }
 
 // PoolCounters only grow. They keep what a backend has added to them even after that backend has left the pool.
 type PoolCounters struct {
-	Requests  uint64    // given to the pool; each may need several attempts
-	Responses [6]uint64 // of backends, by class, as in FrontendCounters
+	Requests  uint64    // requests routed to the pool; each may need several attempts
+	Responses [6]uint64 // responses from backends, by status class, as in FrontendCounters
 	NoBackend uint64    // requests for which no backend was up: 503
 	Retries   uint64    // attempts beyond the first
-	// RetriesRefused counts retries for which the budget was spent. EjectionsRefused counts ejections that
-	// would have exceeded OutlierConfig.MaxEjected.
+	// RetriesRefused counts retries that were not made because the RetryBudget was used up. EjectionsRefused counts
+	// ejections that would have exceeded OutlierConfig.MaxEjected.
 	RetriesRefused, EjectionsRefused uint64
-	// Queued counts requests that had to wait for room on a backend. QueueFull counts requests that found no
-	// place to wait, and QueueTimeout those that waited too long: 503.
+	// Queued counts requests that had to wait for room on a backend. QueueFull counts requests that found the queue
+	// full, and QueueTimeout those that waited too long. Both of these get a 503.
 	Queued, QueueFull, QueueTimeout uint64
 	Sticky                          StickyCounters
 	Latency                         Histogram // as in BackendCounters
@@ -176,14 +176,14 @@ type PoolCounters struct {
 // secret. New: there was no cookie.
 type StickyCounters struct{ Kept, Lost, New uint64 }
 
-// BackendCounters only grow, except those named current.
+// BackendCounters are totals that only grow, except for the fields marked "current", which are gauges.
 type BackendCounters struct {
-	Requests  uint64    // attempts
+	Requests  uint64    // attempts sent to this backend, including retries
 	Responses [6]uint64 // by class, as in FrontendCounters
 	Current   int64     // current: requests in flight
 	Conns     int64     // current: connections, idle ones included
 	Connects  uint64    // connections made
-	Reused    uint64    // attempts on a kept connection
+	Reused    uint64    // attempts that reused an open connection
 	BytesIn   uint64    // received from the backend
 	BytesOut  uint64    // sent to the backend
 	// Latency of each response, from the start of its attempt until its head had come. This includes the time for
@@ -191,7 +191,7 @@ type BackendCounters struct {
 	Latency Histogram
 	Errors  BackendErrors
 
-	Outcomes Outcomes // of the requests whose last attempt was here
+	Outcomes Outcomes // how the requests ended whose last attempt went to this backend
 	Endings  Endings
 }
 
@@ -200,7 +200,7 @@ type BackendErrors struct {
 	Connect  uint64 // refused, unreachable or timed out
 	Died     uint64 // connection ended before any byte of a response
 	Response uint64 // malformed, or cut off
-	Timeout  uint64 // no response, or no more of it, in time
+	Timeout  uint64 // timed out waiting for the response, or for its next part
 }
 
 // A [Histogram] has one bucket for times below 16 µs, then four buckets for each doubling (octave) up to 67 s, and one
@@ -258,8 +258,8 @@ func (h *Histogram) Add(o *Histogram) {
 	h.Sum += o.Sum
 }
 
-// Quantile estimates which time the share q (0 to 1) of all requests did not exceed. It is exact to a bucket,
-// and assumes that the times in a bucket are spread evenly. It is 0 if there were no requests.
+// Quantile estimates the q-quantile of the times, for q from 0 to 1. It finds the right bucket, and interpolates
+// linearly within it. It returns 0 if there were no requests.
 func (h *Histogram) Quantile(q float64) time.Duration {
 	rank := q * float64(h.Count())
 	if rank == 0 {
