@@ -45,7 +45,7 @@ type Stats struct {
 	MergedEvents    uint64 // events dropped in favour of a newer event about the same member
 	Relayed         uint64 // answers that this node has relayed back to other members; see Relay
 	// RefusedOrders counts refused commands: the sender was unknown or not authorized, the command was meant for an
-	// earlier run of this node, or too many commands ran at once.
+	// earlier incarnation of this node, or too many commands were running concurrently.
 	RefusedOrders uint64
 	RefusedRelays uint64 // refused requests to relay a datagram, and relayed answers that came unasked or too late
 }
@@ -56,12 +56,12 @@ type Cluster struct {
 	cfg   Config
 	log   *slog.Logger
 	seeds []seed
-	wire  string         // this node's wire name, by which memberlist knows this run; see newWireName
+	wire  string         // the name by which memberlist knows this incarnation of the node; see newWireName
 	addr  netip.AddrPort // where others reach this node's gossip
 	ml    *memberlist.Memberlist
 	net   *socketTransport // nil if Config.Transport replaces the sockets
 
-	stored  []netip.AddrPort // the addresses in the snapshot that an earlier run has written
+	stored  []netip.AddrPort // member addresses loaded from the snapshot file at startup
 	damaged []error          // see DamagedFiles
 
 	seedNames  atomic.Pointer[[]string] // the current seeds, unparsed
@@ -80,8 +80,8 @@ type Cluster struct {
 	messages       chan Message           // from Run to the user
 	events         chan Event             // from Run to the user
 	wakeup         chan struct{}          // wakes deliverEvents when events are queued; capacity 1
-	conflictSignal chan struct{}          // wakes resolveConflicts when a name may have two live runs; capacity 1
-	tried          chan struct{}          // closed by triedOnce
+	conflictSignal chan struct{}          // wakes resolveConflicts when two live members may share a name; capacity 1
+	tried          chan struct{}          // returned by SeedsTried; closed by triedOnce
 	reseed         chan []seed            // from SetSeeds to Run; capacity 1
 	suspectSignal  chan struct{}          // wakes the rejoin loop when a balancer has missed a probe; capacity 1
 	changeSignal   chan struct{}          // wakes the rejoin loop when the member table may have changed; capacity 1
@@ -115,7 +115,7 @@ type Cluster struct {
 	table  *table
 	queue  *eventQueue
 	stats  Stats
-	vips   []netip.AddrPort // see learnVIPs
+	vips   []netip.AddrPort // the balancers' VIPs; see learnVIPs
 	closed bool
 
 	verifying map[string]*verification // the verifications under way, by the agent's wire name; see Verify
@@ -217,10 +217,11 @@ func (c *Cluster) create(conf *memberlist.Config) (*memberlist.Memberlist, error
 	return memberlist.Create(conf)
 }
 
-// Run joins the seeds, rejoins lost members for as long as it runs, and delivers Events, Messages and UserEvents, until
-// ctx ends or Close. Then it closes these channels, and returns nil when all its goroutines have ended: at once after
-// Close, else within 3 s, if an attempt to join is under way. After Leave it stops joining, but goes on delivering.
-// Call it once.
+// Run joins the seeds, keeps trying to rejoin lost members, and delivers Events, Messages and UserEvents. After Leave
+// it stops joining, but goes on delivering. Call it only once.
+//
+// When ctx ends or Close is called, Run closes those three channels, waits for its goroutines, and returns nil. After
+// Close it returns immediately. After ctx has ended, a join that is under way can delay it by up to 3 s.
 func (c *Cluster) Run(ctx context.Context) error {
 	if c.ran.Swap(true) {
 		return errors.New("membership: Run was called twice")
@@ -298,8 +299,8 @@ func deliver[T any](ctx context.Context, from <-chan T, to chan<- T) {
 	}
 }
 
-// Close ends everything at once, without saying goodbye (see Leave). It waits for calls that are under way, at most 3
-// s, and returns when the sockets are closed. It may be called again.
+// Close shuts this member down without telling the others (see Leave). It waits up to 3 s for calls that are under way,
+// and returns when the sockets are closed. It may be called again.
 func (c *Cluster) Close() error {
 	var err error
 	c.closeOnce.Do(func() {
@@ -370,8 +371,8 @@ func (c *Cluster) logEvent(ev Event) {
 	}
 }
 
-// markSuspect records that the run with this wire name has not answered a probe of this node. If that run is a
-// balancer, the rejoin loop tries its address at once.
+// markSuspect records that the incarnation with this wire name has not answered a probe of this node. If it is a
+// balancer, the rejoin loop tries its address immediately.
 func (c *Cluster) markSuspect(wire string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -385,7 +386,7 @@ func (c *Cluster) markSuspect(wire string) {
 	}
 }
 
-// markAlive records that the run with this wire name has answered a probe of this node.
+// markAlive records that the incarnation with this wire name has answered a probe of this node.
 func (c *Cluster) markAlive(wire string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -400,7 +401,7 @@ func (c *Cluster) count(counter *uint64) {
 }
 
 // Members returns all known members, sorted by name, including this node. Failed members are kept for a day, and those
-// that left for an hour: together at most 1024, of which the oldest are dropped first.
+// that left for an hour. At most 1024 failed or departed members are kept in total; the oldest are dropped first.
 func (c *Cluster) Members() []Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -425,7 +426,8 @@ func (c *Cluster) Events() <-chan Event { return c.events }
 // counted in Stats. The channel is closed when Run returns.
 func (c *Cluster) Messages() <-chan Message { return c.messages }
 
-// SeedsTried is closed when Run has tried each seed once, or 3 s after Run began. (A balancer's cold start waits for it.)
+// SeedsTried returns a channel that is closed when Run has tried each seed once, or 3 s after Run began. A balancer
+// waits for it during a cold start.
 func (c *Cluster) SeedsTried() <-chan struct{} { return c.tried }
 
 // Stats returns the counters.
@@ -439,27 +441,28 @@ func (c *Cluster) Stats() Stats {
 
 // joinState is a summary of the member table, from which the rejoin loop decides which addresses to try.
 type joinState struct {
-	// present tells whether a member is present at an address. It covers only the addresses passed to
+	// present tells whether there is a live member at an address. It covers only the addresses passed to
 	// Cluster.joinState, and the addresses of failed members.
 	present map[netip.AddrPort]bool
 
-	members         int                          // present members, this node included
-	balancers       int                          // present balancers, not counting this node
-	confirmed       int                          // present balancers that have answered this node's last probe
-	silent          []netip.AddrPort             // present balancers that have not answered the last probe
+	members         int                          // live members, this node included
+	balancers       int                          // live balancers, not counting this node
+	confirmed       int                          // live balancers that have answered this node's last probe
+	silent          []netip.AddrPort             // live balancers that have not answered the last probe
 	unsynced        []netip.AddrPort             // confirmed balancers with which this node has not exchanged its state yet
-	failed          []netip.AddrPort             // addresses at which a member has failed and no member is present now
+	failed          []netip.AddrPort             // addresses of failed members that no live member has taken over
 	failedBalancers []netip.AddrPort             // the addresses in failed that belonged to balancers
 	failedAt        map[netip.AddrPort]time.Time // for each address in failed, when the last member failed there
 }
 
-// settled reports whether a member is present at addr, and is not a balancer that has missed this node's last probe.
+// settled reports whether there is a live member at addr. A balancer that has missed this node's last probe does not
+// count.
 func (p joinState) settled(addr netip.AddrPort) bool {
 	return p.present[addr] && !slices.Contains(p.silent, addr)
 }
 
 // joinState summarizes the member table for the rejoin loop. The arguments are the addresses for which the caller wants
-// to know whether a member is present there.
+// to know whether a live member is there.
 func (c *Cluster) joinState(of ...netip.AddrPort) joinState {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -511,8 +514,8 @@ func (c *Cluster) joinState(of ...netip.AddrPort) joinState {
 	return p
 }
 
-// markSynced notes that this node and the member at addr have exchanged their whole state. It reports whether a member is
-// known at that address.
+// markSynced notes that this node and the member at addr have exchanged their whole state. It reports whether a live
+// member is known at that address.
 func (c *Cluster) markSynced(addr netip.AddrPort) (known bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -598,7 +601,7 @@ func (q *eventQueue) merge() {
 	q.limit = max(maxEvents, 2*len(q.waiting))
 }
 
-// SetSeeds replaces the seeds of the Config. The rejoin loop tries new ones at once. The errors are those of
+// SetSeeds replaces the seeds of the Config. The rejoin loop tries new ones immediately. The errors are those of
 // [Cluster.CheckSeeds]; after an error the old seeds stay.
 func (c *Cluster) SetSeeds(seeds []string) error {
 	parsed, err := parseSeeds(seeds)
@@ -640,8 +643,8 @@ func parseSeeds(texts []string) ([]seed, error) {
 	return seeds, errors.Join(errs...)
 }
 
-// Rebase tells the Cluster that the next run will be started with these keys as Config.Keys. If there is a RingFile,
-// that run then continues with the current gossip keys, including later changes to them. Without Rebase, the next run
+// Rebase tells the Cluster that Config.Keys will be these keys after the next restart. If there is a RingFile, the
+// restarted member then continues with the current gossip keys, including later changes to them. Without Rebase, it
 // would see that Config.Keys have changed, and would prefer them to the keys in the RingFile. After an error the
 // current keys may not have been stored.
 func (c *Cluster) Rebase(keys [][]byte) error { return c.ring.rebase(keys) }

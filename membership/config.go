@@ -51,9 +51,12 @@ type Config struct {
 	// none.
 	Near []netip.Addr
 
-	// VIPs are a balancer's virtual IP addresses. They identify its site: two clusters with the same keys do not merge
-	// if their balancers share no VIP, and also no host among their own addresses and their Seeds. Announcing the site
-	// takes up to 260 bytes of MaxMeta. Default none: the keys alone decide who may join.
+	// VIPs are a balancer's virtual IP addresses. They identify its site, which keeps a cloned cluster with the same
+	// keys apart from the original. Two clusters merge only if their balancers share a VIP or a host. A balancer's
+	// hosts are its own address and its Seeds. If its Seeds omit its own address, the other balancers that it knows
+	// count as well.
+	//
+	// Announcing the site takes up to 260 bytes of MaxMeta. Default none: the keys alone decide who may join.
 	VIPs []netip.Addr
 
 	// Seeds are the addresses of other members: "IP", "IP:port", "name" or "name:port" (default port DefaultPort). A
@@ -72,50 +75,53 @@ type Config struct {
 	// Transport has to check source addresses itself. Default: all hosts may take part.
 	Admit func(netip.Addr) bool
 
-	// RingFile stores the gossip keys for the next run when they are changed at run time. The next run uses the stored
-	// keys in place of Keys, unless its Keys differ from this run's: then the operator has changed Keys, and they take
-	// precedence. The file must be open for reading and writing, and only its owner should be able to read it. The
-	// caller closes it after Close. Default none: the next run starts with Keys.
+	// RingFile stores the gossip keys when they are changed at run time. After a restart, the member uses the stored
+	// keys in place of Keys. But if the operator has changed Keys in the meantime, Keys take precedence. The file must
+	// be open for reading and writing, and only its owner should be able to read it. The caller closes it after Close.
+	// Default none: a restarted member starts with Keys.
 	RingFile *os.File
 
-	// NextKeys returns the Keys that the next run would have if it began now, or nil if they are not known. It is for a
-	// program whose key file can change without a call of [Cluster.Rebase]. If this member already has those keys, a
-	// later change at run time takes precedence over them. NextKeys is called whenever the keys are changed or listed,
-	// and must be safe for concurrent use. Default none.
+	// NextKeys returns the Keys that this member would be given if it restarted now, or nil if they are not known. It
+	// is for a program whose key file can change without a call of [Cluster.Rebase]. If the member already holds the
+	// returned keys, a later key change at run time takes precedence over them at the restart. NextKeys is called
+	// whenever the keys are changed or listed, and must be safe for concurrent use. Default none.
 	NextKeys func() [][]byte
 
 	// Meta is what this member first says about itself; see [Cluster.SetMeta].
 	Meta Meta
 
-	// RejoinInterval sets the pauses between attempts to join. Default 1 s, at least 100 ms. While no other balancer
-	// answers, the seeds, and balancers that are silent or were found dead, are tried at least four times in this
-	// interval. Otherwise the pause grows to ten times the interval for seeds. For other members that were found dead
-	// it goes on growing: to a minute if a balancer tries to reach a balancer, and otherwise to an hour.
+	// RejoinInterval sets the pauses between attempts to join. Default 1 s, at least 100 ms.
+	//
+	// While no other balancer answers, this member tries the seeds, and all silent or dead balancers, at least four
+	// times per interval. Otherwise the pauses grow, up to these limits:
+	//   - for a seed, ten times the interval;
+	//   - for a dead balancer, a minute if this member is a balancer, too;
+	//   - for any other dead member, an hour.
 	RejoinInterval time.Duration
 
 	// Snapshot is a file in which Run keeps the addresses of up to 32 members, balancers first. It is replaced as a
-	// whole, at most every 10 s, and only after another member was there. The next run tries these addresses in
-	// addition to the seeds, each at least once, until it has found a balancer. So a member can return after the others
-	// have forgotten it and its seeds are gone, and balancers that start together find the apps. SeedsTried does not
-	// wait for these addresses. A file that is missing, malformed or older than a day is ignored. Its directory must
-	// exist. Default none.
+	// whole, at most every 10 s, and only once this member has seen another one. After a restart, the member tries
+	// these addresses in addition to the seeds, each at least once, until it has found a balancer. So a member can
+	// return after the others have forgotten it and its seeds are gone, and balancers that start together find the
+	// apps. SeedsTried does not wait for these addresses. A file that is missing, malformed or older than a day is
+	// ignored. Its directory must exist. Default none.
 	//
-	// An agent also keeps the balancers' Meta.VIPs there. It tries the file's addresses only if the seeds have led to no
-	// balancer within half a RejoinInterval. If it has Keys, the file may be of any age.
+	// An agent also keeps the balancers' Meta.VIPs there. It tries the file's addresses only if the seeds have led to
+	// no balancer within half a RejoinInterval. An agent that has Keys uses the file even if it is older than a day.
 	Snapshot string
 
 	// SnapshotFile replaces Snapshot for a process that may not open files itself. It is rewritten in place. The caller
-	// closes it after Run has returned. If a crash leaves half a file, the next run ignores it.
+	// closes it after Run has returned. If a crash leaves half a file, it is ignored after the restart.
 	SnapshotFile *os.File
 
 	// Answer answers the questions that others send with [Cluster.Ask]. from is the member that asks. Up to 16 calls
-	// run at once, each in a goroutine that Close waits for, so each should return within a second. The member that
-	// asks gets the first 200 bytes of an error. Default: no question is answered.
+	// run concurrently, each in a goroutine that Close waits for, so each should return within a second. The member
+	// that asks gets the first 200 bytes of an error. Default: no question is answered.
 	Answer func(from Member, question []byte) ([]byte, error)
 
 	// TrustedKeys returns the public keys of the balancers. If there are any, some commands must be signed with one of
-	// these keys, and for this member: changes of the gossip keys, user events, and questions for which NeedsSignature
-	// is true. Default none: the gossip key is enough.
+	// these keys, and the signature must be made for this member. These commands are changes of the gossip keys, user
+	// events, and questions for which NeedsSignature is true. Default none: the gossip key is enough.
 	TrustedKeys func() []ed25519.PublicKey
 
 	// SigningKey returns the key with which this member signs commands for members that have TrustedKeys. Default
@@ -215,7 +221,7 @@ const (
 	probeTimeout  = 200 * time.Millisecond
 
 	// Suspicion lasts suspicionMult x max(1, log10(members)) x probeInterval: 1 s for up to ten members. In this time
-	// the suspect can refute the suspicion. So a crash is noticed after 2 to 2.5 s (three members, 100 runs in fake
+	// the suspect can refute the suspicion. So a crash is noticed after 2 to 2.5 s (three members, 100 trials in fake
 	// time), and a stalled process counts as dead only if it stalls for that long. With a higher suspicionMult,
 	// memberlist would let a suspicion last up to six times as long, until other members confirm it.
 	suspicionMult = 2
@@ -233,10 +239,10 @@ const (
 	// slows down further agents.
 	//
 	// Agents can afford less gossip because they send their own news directly to the balancers. An agent sends each
-	// message three times log10(members) times, in ticks of half a second. It probes every two seconds; a probe may
-	// take that long, and goes through other members after the first half second. An agent is slow to declare a member
-	// dead, since its verdict is needed only in a cluster without balancers. It checks more often whether the balancers
-	// are alive (see watch).
+	// message about 3 x log10(members) times, in ticks of half a second. It probes every two seconds; a probe may take
+	// that long, and goes through other members after the first half second. An agent is slow to declare a member dead,
+	// since its verdict is needed only in a cluster without balancers. It checks more often whether the balancers are
+	// alive (see watch).
 	agentRetransmitMult = 3
 	agentGossipInterval = 500 * time.Millisecond
 	agentProbeInterval  = 2 * time.Second
@@ -331,7 +337,8 @@ func (s hostNetwork) choose(cfg Config) (netip.Addr, error) {
 	return netip.Addr{}, errors.New("membership: this host has no address that others could reach; bring a network up, or name the one to advertise")
 }
 
-// named returns an address of this host that is one of the seeds. Balancers list all balancers, also themselves.
+// named returns an address of this host that is one of the seeds. A balancer usually has one, since its seeds list all
+// balancers, including itself.
 func (s hostNetwork) named(seeds []string) (netip.Addr, bool) {
 	for _, text := range seeds {
 		addr, err := parseSeedAddr(text)
@@ -344,7 +351,7 @@ func (s hostNetwork) named(seeds []string) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// near returns this host's address on the network of a VIP. It takes the first of vips on whose network this host is.
+// near returns this host's address on the same network as one of vips. It tries vips in order.
 func (s hostNetwork) near(vips []netip.Addr) (netip.Addr, bool) {
 	for _, vip := range vips {
 		for _, p := range s.own {
@@ -356,9 +363,9 @@ func (s hostNetwork) near(vips []netip.Addr) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// toSeeds returns the source address that the kernel would use for the first seed for which that address is plausible.
-// It looks up seeds that are names only if no other seed decides and the host is on several networks, because a name
-// may not resolve yet, and Open waits for the lookup.
+// toSeeds returns the source address that the kernel would use to reach a seed: the first such address that plausible
+// accepts. Seeds that are IP addresses are tried first. Names are looked up only after that, and only if the host is on
+// several networks, because a name may not resolve yet and Open waits for the lookup.
 func (s hostNetwork) toSeeds(seeds []string) (netip.Addr, bool) {
 	var names []seed
 	for _, text := range seeds {
@@ -415,8 +422,8 @@ func sourceFor(addr netip.AddrPort) (netip.Addr, bool) {
 	return local.WithZone(""), !local.IsUnspecified()
 }
 
-// plausible reports whether from can be advertised: it has no full-length prefix, as a VIP has, or there is no better
-// address.
+// plausible reports whether the source address from is fit to be advertised. own are this host's addresses. An address
+// with a full-length prefix (/32 or /128) may be a VIP, so it is accepted only if the host has no better one.
 func plausible(from netip.Addr, own []netip.Prefix) bool {
 	if from.IsLoopback() {
 		return true // the seed is on this host, so all members are

@@ -23,12 +23,12 @@ type KeyHolder struct {
 	Name string
 	Addr netip.AddrPort
 	Keys []string // the first key encrypts; empty if the member's gossip is not encrypted, or it did not answer
-	Kept bool     // the member's next run will have these keys; if false, it will have those in its key file
+	Kept bool     // the member keeps these keys across a restart; if false, it reverts to its key file
 	Err  error    // why the member did not answer, or did not carry out the command
 }
 
-// KeyReport lists the keys of every present member, including this one, sorted by name. Failed members were not asked.
-// If they come back, they have the keys that they had before.
+// KeyReport lists the keys of every live member, including this one, sorted by name. Failed members were not asked. If
+// they come back, they have the keys that they had before.
 type KeyReport struct {
 	Holders []KeyHolder
 	Failed  []string
@@ -48,9 +48,9 @@ func (r KeyReport) failures() string {
 // ErrKeyOrder means that a step of a key rotation came too early, and would cut members off. Nothing was changed.
 var ErrKeyOrder = errors.New("membership: keys are added everywhere, then used everywhere, then the old one is removed")
 
-// ListKeys asks every present member for its gossip keys. Members only answer balancers. Members that do not answer
-// delay the return by 6 s for every 32 of them, unless ctx ends first; the report names those members. The only error
-// is ErrNotEncrypted.
+// ListKeys asks every live member for its gossip keys. Members only answer balancers. Members that do not answer delay
+// the return by 6 s for every 32 of them, unless ctx ends first; the report names those members. The only error is
+// ErrNotEncrypted.
 func (c *Cluster) ListKeys(ctx context.Context) (KeyReport, error) {
 	if fingerprints, _ := c.ring.list(); len(fingerprints) == 0 {
 		return KeyReport{}, ErrNotEncrypted
@@ -58,9 +58,9 @@ func (c *Cluster) ListKeys(ctx context.Context) (KeyReport, error) {
 	return c.keysEverywhere(ctx, cmdListKeys, nil), nil
 }
 
-// AddKey makes every present member accept key (16, 24 or 32 bytes), in addition to its other keys, and returns the
-// key's fingerprint. After an error some members do not have the key; the error and the report name them, and AddKey
-// can be repeated.
+// AddKey makes every live member accept key (16, 24 or 32 bytes), in addition to its other keys, and returns the key's
+// fingerprint. After an error some members do not have the key; the error and the report name them, and AddKey can be
+// repeated.
 func (c *Cluster) AddKey(ctx context.Context, key []byte) (string, KeyReport, error) {
 	if err := c.changeRing(c.cfg.Name, cmdAddKey, key); err != nil {
 		return "", KeyReport{}, fmt.Errorf("membership: the key is not added: %w", err)
@@ -72,8 +72,8 @@ func (c *Cluster) AddKey(ctx context.Context, key []byte) (string, KeyReport, er
 	return fingerprint(key), r, nil
 }
 
-// UseKey makes every present member encrypt with the key of that fingerprint; this member changes last. If a member
-// does not have the key, it could not read the others any more. Then UseKey changes nothing and returns ErrKeyOrder.
+// UseKey makes every live member encrypt with the key of that fingerprint; this member changes last. If a member does
+// not have the key, it could not read the others any more. Then UseKey changes nothing and returns ErrKeyOrder.
 func (c *Cluster) UseKey(ctx context.Context, print string) (KeyReport, error) {
 	r, err := c.ListKeys(ctx)
 	if err != nil {
@@ -102,7 +102,7 @@ func (c *Cluster) UseKey(ctx context.Context, print string) (KeyReport, error) {
 	return r, nil
 }
 
-// RemoveKey makes every present member reject the key of that fingerprint. If a member still encrypts with that key, or
+// RemoveKey makes every live member reject the key of that fingerprint. If a member still encrypts with that key, or
 // does not answer, RemoveKey changes nothing and returns ErrKeyOrder. A failed member that has only the removed key
 // must be given a newer key before it can come back.
 func (c *Cluster) RemoveKey(ctx context.Context, print string) (KeyReport, error) {
@@ -195,7 +195,8 @@ func (c *Cluster) changeRing(from string, op byte, body []byte) error {
 	return nil
 }
 
-// encodeKeyList encodes a member's keys: one byte, 1 if they are kept for the next run, and the fingerprints.
+// encodeKeyList encodes a member's keys: a flag byte, followed by the fingerprints. The flag is 1 if the keys survive a
+// restart.
 func encodeKeyList(fingerprints []string, kept bool) []byte {
 	b := []byte{0}
 	if kept {
@@ -246,23 +247,27 @@ func (c *Cluster) OwnKeys() KeyHolder {
 	return h
 }
 
-// ring has this member's gossip keys, and the file that keeps them for its next run.
+// ring has this member's gossip keys, and the file that keeps them across restarts.
 type ring struct {
 	readErr  error           // why the file could not be read at the start
 	nextKeys func() [][]byte // Config.NextKeys
 
 	mu   sync.Mutex          // held by each change, its write to the file included
 	keys *memberlist.Keyring // nil: gossip is not encrypted
-	file *os.File            // Config.RingFile; if it is nil, changes of the keys are lost when this run ends
-	base [sha256.Size]byte   // the hash of Config.Keys, by which the next run sees whether they have changed
+	file *os.File            // Config.RingFile; if it is nil, changes of the keys are lost at a restart
+	base [sha256.Size]byte   // the hash of Config.Keys, stored to detect after a restart that they have changed
 	seq  uint64              // the sequence number of the newest slot in the file
-	kept bool                // the next run will have these keys
+	kept bool                // these keys will survive a restart
 }
 
-// openRing returns the ring with which this run starts. It has the keys that an earlier run has stored in file, if that
-// run was configured with the same keys. Otherwise the operator has changed Config.Keys, and those take precedence. If
-// they are only some of the stored keys, and lack the one that encrypted, the stored keys are still accepted: the other
-// members could not be read without them. If the file had any content, note explains the choice for the log.
+// openRing returns the ring with which this member starts. keys are Config.Keys. If they are the same as when file was
+// written, the ring has the keys stored in file. Otherwise the operator has changed Config.Keys, and the ring has
+// those.
+//
+// In one case it has both: keys are a subset of the stored keys, but lack the stored encrypting key. Other members may
+// still encrypt with that key, so the stored keys are kept for decryption.
+//
+// If the file had any content, note explains the choice for the log.
 func openRing(keys [][]byte, file *os.File) (r *ring, note string) {
 	r = &ring{file: file, kept: true}
 	if len(keys) == 0 {
@@ -288,8 +293,8 @@ func openRing(keys [][]byte, file *os.File) (r *ring, note string) {
 	return r, note
 }
 
-// list returns the fingerprints, with the encrypting key first, and whether the next run will have these keys. A changed
-// key file counts as having them if it begins with the encrypting key.
+// list returns the fingerprints, with the encrypting key first. kept reports whether these keys will survive a restart.
+// A changed key file makes kept false, unless its first key is the current encrypting key.
 func (r *ring) list() (fingerprints []string, kept bool) {
 	next := r.next()
 	r.mu.Lock()
@@ -298,7 +303,7 @@ func (r *ring) list() (fingerprints []string, kept bool) {
 	return r.fingerprints(), r.kept && !overruled
 }
 
-// next returns the keys that the next run's Config will have, or nil if they are not known.
+// next returns what Config.Keys will be after a restart, or nil if that is not known.
 func (r *ring) next() [][]byte {
 	if r.nextKeys == nil {
 		return nil
@@ -381,7 +386,9 @@ func (r *ring) change(how func() error) error {
 		return errNotEncrypted
 	}
 	before, base := r.fingerprints(), r.base
-	if len(next) > 0 && includes(r.keys.GetKeys(), next...) { // the key file has followed, and this change is newer
+	// If the ring already holds all keys of the key file, this change is newer than that file. Record the file's hash,
+	// so that a restart prefers the stored ring to the key file.
+	if len(next) > 0 && includes(r.keys.GetKeys(), next...) {
 		base = ringBase(next)
 	}
 	if err := how(); err != nil {
@@ -394,7 +401,7 @@ func (r *ring) change(how func() error) error {
 	return r.keep()
 }
 
-// rebase records the keys that the next run's Config will have. The ring itself stays as it is.
+// rebase records what Config.Keys will be after a restart. The keys in the ring stay as they are.
 func (r *ring) rebase(keys [][]byte) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -456,8 +463,13 @@ func ringBase(keys [][]byte) [sha256.Size]byte {
 
 // A ring file has two slots of ringSlot bytes, which are written in turn. So after a crash during a write the other
 // slot is still intact. (Writing a new file and renaming it is not possible: this process may not create or rename
-// files.) A slot has the line ringHead, a sequence number that grows with each write (8 bytes), the ringBase of the
-// configured keys (32), the number of keys (1), for each key its length (1) and the key, and the SHA-256 of all that.
+// files.) A slot contains, in this order:
+//   - the line ringHead;
+//   - a sequence number that grows with each write (8 bytes);
+//   - the ringBase of the configured keys (32 bytes);
+//   - the number of keys (1 byte);
+//   - for each key, its length (1 byte) and the key;
+//   - the SHA-256 of all the above.
 const (
 	ringSlot = 1024
 	ringHead = "tandem ring 1\n"
@@ -542,7 +554,7 @@ func writeRing(f *os.File, s ringState) error {
 	return nil
 }
 
-// Keys returns the present gossip keys, with the encrypting key first, for another member that this process opens.
+// Keys returns the current gossip keys, with the encrypting key first, for another member that this process opens.
 func (c *Cluster) Keys() [][]byte {
 	if c.ring.keys == nil {
 		return nil
