@@ -60,6 +60,8 @@ type Event struct {
 	Addr    netip.AddrPort `json:"address,omitzero"` // of the backend
 	*Shortage
 
+	BackendName string `json:"backend_name,omitempty"` // from the configuration
+
 	Group  string       `json:"group,omitempty"`
 	VIPs   []netip.Addr `json:"vips,omitempty"`
 	From   string       `json:"from,omitempty"`   // the previous state
@@ -151,6 +153,7 @@ func (e Event) env() []string {
 	add("MEMBERS", strings.Join(members, " "))
 	add("POOL", e.Pool)
 	add("BACKEND", e.Backend)
+	add("BACKEND_NAME", e.BackendName)
 	if e.Addr.IsValid() {
 		add("ADDRESS", e.Addr.String())
 	}

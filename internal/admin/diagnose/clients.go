@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/sys/phrase"
@@ -52,6 +51,7 @@ func failingServices(c status.Cluster) (pools, frontends []*service) {
 		all[name].Merge(r)
 		return all[name]
 	}
+	called := c.Names()
 	for _, v := range c.Nodes {
 		if !v.Fresh() {
 			continue
@@ -61,7 +61,7 @@ func failingServices(c status.Cluster) (pools, frontends []*service) {
 		}
 		for i := range v.Status.Pools {
 			if p := &v.Status.Pools[i]; p.Recent != nil {
-				merge(byPool, p.Name, p.Recent).addPool(p)
+				merge(byPool, p.Name, p.Recent).addPool(p, called)
 			}
 		}
 	}
@@ -97,14 +97,14 @@ func (s *service) whyNotAccepted(c status.Cluster) (clause, remedy string) {
 	return " in time", "see whether the proxy lacks processor time (top, or a CPU quota), and look for other shortages in the balancer's log"
 }
 
-func (s *service) addPool(p *status.Pool) {
+func (s *service) addPool(p *status.Pool, called status.Names) {
 	s.isPool = true
 	s.queueing = s.queueing || p.Waiting > 0
 	for i := range p.Backends {
 		b := &p.Backends[i]
 		s.limited = s.limited || b.MaxConn > 0
 		s.overloaded = s.overloaded || isOverloaded(b)
-		name := strings.TrimPrefix(b.ID, status.StaticPrefix)
+		name := called.Of(p.Name, b.ID)
 		if b.Recent != nil && b.Recent.BadGateway+b.Recent.Timeout > 0 {
 			s.last.observe(name, b)
 		}

@@ -160,9 +160,18 @@ func (f *finder) forwarding(node string, g status.Group) {
 			case fw.NoVIP[id] != "":
 				kind, do = "backend-without-vip", addVIP(fw.NoVIP[id])
 			}
-			f.addOn(node, kind, true, do, "Clients of %s do not reach the backend %s through %s: %s.", fw.Frontend, id, node, problems[id])
+			f.addOn(node, kind, true, do, "Clients of %s do not reach the backend %s through %s: %s.", fw.Frontend, status.Titled(f.nameOf(id), id), node, problems[id])
 		}
 	}
+}
+
+// nameOf returns the configured name of a backend in any pool; "" if it has none.
+func (f *finder) nameOf(id string) string {
+	named := backendViews(f.c, func(s backendView) bool { return s.b.ID == id && s.b.Name != "" })
+	if len(named) == 0 {
+		return ""
+	}
+	return named[0].b.Name
 }
 
 // addVIP says how a backend comes to answer from a VIP.

@@ -117,6 +117,7 @@ func (f *finder) poolsOf() (all []*pool) {
 	byName := map[string]*pool{}
 	states := map[[2]string]status.BackendState{}
 	var ids [][2]string
+	called := f.c.Names()
 	for _, v := range f.fresh() {
 		if v.Status.ProxyAge > status.StaleAfter {
 			continue
@@ -144,7 +145,7 @@ func (f *finder) poolsOf() (all []*pool) {
 					p.unchecked = true
 					continue
 				}
-				key := [2]string{p.name, strings.TrimPrefix(b.ID, status.StaticPrefix)}
+				key := [2]string{p.name, called.Of(p.name, b.ID)}
 				if b.State == status.BackendDown && !slices.Contains(p.reasons, b.Reason) {
 					p.reasons = append(p.reasons, b.Reason)
 				}

@@ -139,7 +139,7 @@ func withApps(r status.Reboot, c status.Cluster, v status.NodeView) status.Reboo
 				return r
 			}
 			if slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.ID == p.Present && b.State == status.BackendUp && !elsewhere(b) }) {
-				writer := phrase.ForShell(p.Name + "/" + strings.TrimPrefix(p.Present, status.StaticPrefix))
+				writer := phrase.ForShell(status.NamesIn(p).Path(p.Name, p.Present))
 				r = refusal("tandem drain "+writer+", which ends its sessions; after the reboot: tandem ready "+writer,
 					"The present server of pool %s runs on this host, and gets all its sessions. Tandem alone can be restarted there.", p.Name)
 				r.AppsOnly = true

@@ -103,7 +103,7 @@ func findCause(node string) string {
 func missingWriter(s *status.Status) string {
 	for _, p := range s.Pools {
 		if p.Present != "" && p.MoreUp == 0 && !slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.ID == p.Present }) {
-			return p.Name + "/" + strings.TrimPrefix(p.Present, status.StaticPrefix)
+			return status.NamesIn(p).Path(p.Name, p.Present)
 		}
 	}
 	return ""
@@ -114,7 +114,7 @@ func missingWriter(s *status.Status) string {
 func uncheckedWriter(s *status.Status) string {
 	for _, p := range s.Pools {
 		if slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.Spared && b.ID == p.Present }) {
-			return p.Name + "/" + strings.TrimPrefix(p.Present, status.StaticPrefix)
+			return status.NamesIn(p).Path(p.Name, p.Present)
 		}
 	}
 	return ""

@@ -23,6 +23,8 @@ type backendView struct {
 	pool string
 	b    status.Backend
 
+	called status.Names
+
 	present string // ID of the backend that has all connections of the pool
 	enough  bool   // as many backends are up as the pool expects
 }
@@ -130,6 +132,7 @@ func agentStory(c status.Cluster, name string, all []status.Entry) (story status
 
 // backendViews returns the backends as seen by each balancer that answers.
 func backendViews(c status.Cluster, which func(backendView) bool) (seen []backendView) {
+	called := c.Names()
 	for _, v := range c.Nodes {
 		if !v.Fresh() {
 			continue
@@ -137,7 +140,7 @@ func backendViews(c status.Cluster, which func(backendView) bool) (seen []backen
 		for _, p := range v.Status.Pools {
 			enough := p.Expected > 0 && p.Up() >= p.Expected
 			for _, b := range p.Backends {
-				if s := (backendView{v.Node, v.Status.At, p.Name, b, p.Present, enough}); which(s) {
+				if s := (backendView{v.Node, v.Status.At, p.Name, b, called, p.Present, enough}); which(s) {
 					seen = append(seen, s)
 				}
 			}
@@ -179,7 +182,7 @@ func storyOf(c status.Cluster, name string, seen []backendView, all []status.Ent
 	ofPool := slices.DeleteFunc(slices.Clone(all), func(e status.Entry) bool {
 		return e.Kind == timeline.KindBackend && e.Group != "" && e.Group != first.pool
 	})
-	names := first.names()
+	names := append(first.names(), PoolSubject(first.pool))
 	if first.present != "" {
 		names = append(names, first.present)
 	}
@@ -195,10 +198,10 @@ func storyOf(c status.Cluster, name string, seen []backendView, all []status.Ent
 		}
 	}
 	story.Headline, story.Why = verdict(c, first, same, rate)
-	story.Why += last.sentence()
+	story.Why += last.sentence() + lastIncident(first.pool, all)
 	var others []string
 	for _, s := range seen {
-		if id := phrase.ForShell(s.pool + "/" + strings.TrimPrefix(s.b.ID, status.StaticPrefix)); s.id() != first.id() && !slices.Contains(others, id) {
+		if id := phrase.ForShell(s.called.Path(s.pool, s.b.ID)); s.id() != first.id() && !slices.Contains(others, id) {
 			others = append(others, id)
 		}
 	}
@@ -210,7 +213,7 @@ func storyOf(c status.Cluster, name string, seen []backendView, all []status.Ent
 
 // verdict sums up the story in two sentences.
 func verdict(c status.Cluster, first backendView, same []backendView, rate status.Live) (headline, why string) {
-	who := fmt.Sprintf("%s in pool %s", strings.TrimPrefix(first.b.ID, status.StaticPrefix), first.pool)
+	who := fmt.Sprintf("%s in pool %s", status.Titled(first.b.Name, status.ShortID(first.b.ID)), first.pool)
 	without, current := 0, int64(0)
 	for _, s := range same {
 		current += s.b.Current
@@ -301,12 +304,12 @@ func seenBy(s backendView) string {
 	return out + fmt.Sprintf("; weight %d, %s so far, %d now", b.Weight, plural.Count(b.Requests, "request"), b.Current)
 }
 
-// eventsOf returns the entries about a backend and its member, and the commands about either.
+// eventsOf returns the entries about a backend, its member and the clients of its pool, and the commands about it.
 func eventsOf(names []string, all []status.Entry) []status.Entry {
 	out := slices.DeleteFunc(slices.Clone(all), func(e status.Entry) bool {
 		words := strings.Fields(e.Subject)
 		switch e.Kind {
-		case timeline.KindBackend, timeline.KindMember:
+		case timeline.KindBackend, timeline.KindMember, timeline.KindClients:
 			return !slices.Contains(names, e.Subject)
 		case timeline.KindCommand: // "drain web/web1"
 			return len(words) < 2 || !slices.Contains(names, words[len(words)-1])
@@ -318,7 +321,7 @@ func eventsOf(names []string, all []status.Entry) []status.Entry {
 
 // nextFor says what to do about a backend as one balancer sees it. same has the views of all balancers.
 func nextFor(s backendView, same []backendView) []string {
-	name := strings.TrimPrefix(s.b.ID, status.StaticPrefix)
+	name := s.called.Of(s.pool, s.b.ID)
 	member := s.member()
 	if s.b.Orphan != nil {
 		return []string{fmt.Sprintf("start the agent %s again; if it runs, look at its log, and at the network from %s to it", member, s.node)}
@@ -326,6 +329,9 @@ func nextFor(s backendView, same []backendView) []string {
 	switch s.b.State {
 	case status.BackendMaint, status.BackendDrain:
 		if s.b.Override != nil && s.b.Override.State != "" {
+			if s.b.Name != "" { // another pool may use the same name
+				name = phrase.ForShell(s.pool + "/" + name)
+			}
 			return []string{fmt.Sprintf("'tandem ready %s' gives it requests again", name)}
 		}
 		return []string{fmt.Sprintf("'tandem members' shows what its agent announces; 'tandem logs %s' shows what the app prints", member)}
@@ -352,7 +358,7 @@ func nextFor(s backendView, same []backendView) []string {
 		return next
 	}
 	if s.present != "" && s.present != s.b.ID {
-		present := phrase.ForShell(s.pool + "/" + strings.TrimPrefix(s.present, status.StaticPrefix))
+		present := phrase.ForShell(s.called.Path(s.pool, s.present))
 		return []string{fmt.Sprintf("'tandem drain %s' ends the present server's sessions, and the first server that is up takes over; 'tandem ready %[1]s' undoes the drain", present)}
 	}
 	if recentOf(same).Unserved() > 0 || slices.ContainsFunc(same, func(o backendView) bool { return o.b.Live != nil && o.b.Live.Errors > 0 }) {
@@ -400,7 +406,7 @@ func outsideStory(v status.NodeView, o status.Outside, all []status.Entry) statu
 		next[1] = "if it is gone for good: tandem dismiss " + phrase.ForShell(o.Pool+"/"+o.App)
 	}
 	return status.Story{
-		Headline: fmt.Sprintf("%s gets no requests: it is not in pool %s", o.App, o.Pool), Why: o.Why, Complete: true,
-		Events: eventsOf(outsideNames(o), all), Sure: []string{"no balancer has it in a pool"}, Next: next,
+		Headline: fmt.Sprintf("%s gets no requests: it is not in pool %s", o.App, o.Pool), Why: o.Why + lastIncident(o.Pool, all), Complete: true,
+		Events: eventsOf(append(outsideNames(o), PoolSubject(o.Pool)), all), Sure: []string{"no balancer has it in a pool"}, Next: next,
 	}
 }

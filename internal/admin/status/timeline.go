@@ -1,6 +1,11 @@
 package status
 
-import "time"
+import (
+	"fmt"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/plural"
+)
 
 // Entry is one event on a node. Fields that do not apply to its kind are empty.
 type Entry struct {
@@ -25,10 +30,29 @@ type Entry struct {
 	Agent     bool `json:"agent,omitempty"`     // the member is one
 	Unchecked bool `json:"unchecked,omitempty"` // the backend has had no check yet
 
+	Name     string    `json:"name,omitempty"`     // of the backend, from the configuration
+	Incident *Incident `json:"incident,omitempty"` // for clients that no longer fail
+
 	// Boot and ID identify a transition, so that it is not written twice: the keeper run that saw it, and its number
 	// there. Any other entry has those of the last transition before it. The admin API leaves them out.
 	Boot uint64 `json:"boot,omitempty"`
 	ID   uint64 `json:"id,omitempty"`
+}
+
+// Incident is a time in which the clients of a frontend or pool have failed.
+type Incident struct {
+	Began  time.Time     `json:"began"`  // the first failure
+	Length time.Duration `json:"length"` // until the last one
+	Failed uint64        `json:"failed"` // requests or connections; those that were never accepted are not counted
+}
+
+// String returns the total and the length as a clause.
+func (i Incident) String() string {
+	length := max(time.Second, i.Length.Round(time.Second))
+	if i.Failed == 0 {
+		return fmt.Sprintf("it lasted %v", length)
+	}
+	return fmt.Sprintf("%s failed in %v", plural.Count(i.Failed, "request"), length)
 }
 
 // Evidence is what a node knew when a group changed its state.

@@ -455,6 +455,10 @@ func Merge(parts ...Part) []status.Entry {
 		var next time.Time // the earliest time among later entries
 		for i, e := range slices.Backward(p.Entries) {
 			e.Time = e.Time.Add(p.Shift())
+			if e.Incident != nil {
+				e.Incident = new(*e.Incident)
+				e.Incident.Began = e.Incident.Began.Add(p.Shift())
+			}
 			at := e.Time
 			if i < len(p.Entries)-1 && at.Sub(next) > lateTime {
 				at = next

@@ -85,6 +85,22 @@ func backendEvents(was, is *ipc.ProxyState, now time.Time) []hook.Event {
 	return out
 }
 
+// configuredNames returns the names in the lists, also those that backends share. lists may be nil.
+func configuredNames(lists *ipc.Pools) status.Names {
+	names := status.Names{}
+	if lists == nil {
+		return names
+	}
+	for _, pool := range lists.Pools {
+		for i := range pool.Backends {
+			if b := &pool.Backends[i]; b.Name != "" {
+				names[[2]string{pool.Name, b.ID}] = b.Name
+			}
+		}
+	}
+	return names
+}
+
 // templateData assembles the data for templates. It leaves out values that change without being news, such as counters.
 func templateData(node string, seen snapshot, lists *ipc.Pools) template.Data {
 	d := template.Data{Node: node, VIPs: []netip.Addr{}, Members: []template.Member{}, Pools: []template.Pool{}}

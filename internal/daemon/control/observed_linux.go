@@ -15,6 +15,7 @@ import (
 type observed struct {
 	keeperKnown chan struct{} // closed after the keeper's first report
 	outcomes    recent.Window
+	outages     outageLog
 
 	mu      sync.Mutex // protects what follows
 	latest  snapshot

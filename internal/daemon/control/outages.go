@@ -3,11 +3,13 @@ package control
 import (
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
+	"github.com/tandem-lb/tandem/internal/daemon/control/recent"
 )
 
 const (
@@ -24,45 +26,104 @@ const (
 	outageEnded = "no longer failing"
 )
 
-// outageLog finds when the clients of a frontend or pool begin to fail, and when that ends. Its keys are their subjects.
-type outageLog map[string]*outage
+// outageLog finds when the clients of a frontend or pool begin to fail, when that ends, and how many have failed. The
+// zero value is ready, and it is safe for concurrent use.
+type outageLog struct {
+	mu       sync.Mutex
+	subjects map[string]*outage
+	stopped  bool
+}
 
 type outage struct {
-	pool     string
+	service  recent.Service
 	lastSeen time.Time
 	open     bool // the timeline has its beginning, and not its end
 	relapsed bool
+
+	incident    status.Incident
+	uncounted   uint64 // failures since lastSeen, which belong to the incident only if the outage returns
+	lastFailure time.Time
 }
 
-// update takes the present result of diagnose.Unserved, and returns the new entries of the timeline.
-func (l outageLog) update(troubles []diagnose.Trouble, now time.Time) (entries []status.Entry) {
-	for _, t := range troubles {
-		subject := "pool " + t.Pool
-		if t.Pool == "" {
-			subject = "frontend " + t.Frontend
-		}
-		switch o := l[subject]; {
-		case o != nil && o.open:
-			o.lastSeen = now
-		case o != nil || len(l) < maxOutages:
-			l[subject] = &outage{pool: t.Pool, lastSeen: now, open: true, relapsed: o != nil}
-			entries = append(entries, status.Entry{Kind: timeline.KindClients, Group: t.Pool, Subject: subject, To: outageBegan, Detail: t.What})
+// update takes the present result of diagnose.Unserved with the failures behind it, and returns the new entries of the
+// timeline.
+func (l *outageLog) update(troubles []diagnose.Trouble, failures map[recent.Service]recent.Failures, now time.Time) (entries []status.Entry) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.stopped {
+		return nil
+	}
+	if l.subjects == nil {
+		l.subjects = map[string]*outage{}
+	}
+	for _, o := range l.subjects {
+		if n := failures[o.service].New; n > 0 {
+			o.uncounted, o.lastFailure = o.uncounted+n, now
 		}
 	}
-	for _, subject := range slices.Sorted(maps.Keys(l)) {
-		o := l[subject]
+	for _, t := range troubles {
+		o := l.subjects[t.Subject()]
+		if o == nil && len(l.subjects) >= maxOutages {
+			continue
+		}
+		if o == nil || !o.open {
+			service := recent.Service{Frontend: t.Frontend, Pool: t.Pool}
+			o = beginOutage(service, failures[service], o, now)
+			l.subjects[t.Subject()] = o
+			entries = append(entries, status.Entry{Kind: timeline.KindClients, Group: t.Pool, Subject: t.Subject(), To: outageBegan, Detail: t.What})
+		}
+		if t.Cause == status.NotAccepted { // these clients still wait, and no counter has them
+			o.lastFailure = now
+		}
+		o.incident.Failed += o.uncounted
+		o.incident.Length = o.lastFailure.Sub(o.incident.Began)
+		o.lastSeen, o.uncounted = now, 0
+	}
+	for _, subject := range slices.Sorted(maps.Keys(l.subjects)) {
+		o := l.subjects[subject]
 		calm := now.Sub(o.lastSeen)
-		ended := calm >= relapseTime || (calm > 0 && !o.relapsed)
-		if o.open && ended {
-			o.open = false
-			e := status.Entry{Kind: timeline.KindClients, Group: o.pool, Subject: subject, To: outageEnded}
-			if o.relapsed {
-				e.Detail = "for " + calm.Round(time.Second).String()
-			}
-			entries = append(entries, e)
+		if o.open && calm > 0 && !o.relapsed {
+			entries = append(entries, o.end(subject, ""))
 		}
 		if calm >= relapseTime {
-			delete(l, subject)
+			if o.open {
+				entries = append(entries, o.end(subject, "; that was "+calm.Round(time.Second).String()+" ago"))
+			}
+			delete(l.subjects, subject)
+		}
+	}
+	return entries
+}
+
+// beginOutage starts with the failures that have led to the verdict. before is the last outage of the service, or nil.
+func beginOutage(service recent.Service, f recent.Failures, before *outage, now time.Time) *outage {
+	o := &outage{service: service, open: true, relapsed: before != nil, uncounted: f.Recent, lastFailure: now}
+	o.incident.Began = f.First
+	if f.Recent == 0 {
+		o.incident.Began = now
+	}
+	if before != nil && before.uncounted < f.Recent { // the window still has failures that were counted then
+		o.uncounted, o.incident.Began = before.uncounted, before.lastSeen
+	}
+	return o
+}
+
+func (o *outage) end(subject, remark string) status.Entry {
+	o.open = false
+	return status.Entry{
+		Kind: timeline.KindClients, Group: o.service.Pool, Subject: subject, To: outageEnded,
+		Detail: o.incident.String() + remark, Incident: new(o.incident),
+	}
+}
+
+// stop ends the open outages, since this balancer ends. No entries follow.
+func (l *outageLog) stop() (entries []status.Entry) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.stopped = true
+	for _, subject := range slices.Sorted(maps.Keys(l.subjects)) {
+		if o := l.subjects[subject]; o.open {
+			entries = append(entries, o.end(subject, ", until this balancer was stopped"))
 		}
 	}
 	return entries

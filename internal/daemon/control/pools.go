@@ -398,6 +398,7 @@ func addExpected(s *status.Status, configured []settings.Members) {
 
 // addIdleReasons adds the reason to each backend that gets no new requests.
 func addIdleReasons(s *status.Status) {
+	called := status.NamesIn(s.Pools...)
 	for i := range s.Pools {
 		for j := range s.Pools[i].Backends {
 			b := &s.Pools[i].Backends[j]
@@ -407,7 +408,7 @@ func addIdleReasons(s *status.Status) {
 			case idleReason(*b) != "" || b.ID == present:
 				b.Why = idleReason(*b)
 			case present != "":
-				b.Why = "Its pool uses one server at a time, and the present one is " + strings.TrimPrefix(present, staticPrefix) + "."
+				b.Why = "Its pool uses one server at a time, and the present one is " + called.Of(s.Pools[i].Name, present) + "."
 			case !b.Backup || s.Pools[i].OnBackup:
 				b.Why = ""
 			default:

@@ -30,7 +30,7 @@ func (p *Process) watchCluster(ctx context.Context) error {
 	tried := p.cluster.SeedsTried()
 	seedsTried := false
 	var pace throttle
-	r := reconciler{Process: p, outages: outageLog{}}
+	r := reconciler{Process: p}
 	for {
 		if began := time.Now(); pace.due(began) {
 			r.reconcile(seedsTried, began)
@@ -116,7 +116,6 @@ type reconciler struct {
 	refused refusalLog
 	drift   configDrift
 	silence stallLog
-	outages outageLog
 	known   *ipc.Pools   // the lists of the last round
 	sent    *ipc.Cluster // what was last sent to the keeper
 	sentAt  time.Time

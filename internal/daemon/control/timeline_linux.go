@@ -25,6 +25,9 @@ import (
 func (p *Process) transition(t *ipc.Transition) {
 	if !p.timeline.Has(t) {
 		p.timeline.Record(transition(t))
+		if t.To == string(status.GroupInit) { // only a shutdown leads there, and the totals would be lost with this process
+			p.recordClients(p.observed.outages.stop())
+		}
 		p.raiseState(t)
 	}
 }
@@ -39,6 +42,7 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 		BadChecks uint64
 	}
 	before := make(map[key]state)
+	nameOf := p.backendNames()
 	for _, pool := range was.Pools {
 		for _, b := range pool.Backends {
 			before[key{pool.Name, b.ID}] = state{b.State, b.Since, !b.CheckedAt.IsZero(), b.BadChecks}
@@ -62,7 +66,7 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 			if b.State == status.BackendMaint { // the command is the event
 				continue
 			}
-			e := status.Entry{Kind: timeline.KindBackend, Group: pool.Name, Subject: b.ID, From: string(from.State), To: string(b.State), Detail: b.Reason}
+			e := status.Entry{Kind: timeline.KindBackend, Group: pool.Name, Subject: b.ID, Name: nameOf(pool.Name, b.ID), From: string(from.State), To: string(b.State), Detail: b.Reason}
 			e.Unchecked = b.CheckedAt.IsZero() && b.Reason != "" // one that needs no check has no reason
 			if !known || b.Since.After(from.Since) {             // otherwise the backend was up all along, and has just begun to drain
 				e.Time = b.Since
@@ -70,6 +74,12 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 			p.timeline.Record(e)
 		}
 	}
+}
+
+// backendNames returns a function that finds the configured name of a backend, which the proxy does not report.
+func (p *Process) backendNames() func(pool, id string) string {
+	names := sync.OnceValue(func() status.Names { return configuredNames(p.pools.state().known) })
+	return func(pool, id string) string { return names()[[2]string{pool, id}] }
 }
 
 // recordDownApps records the apps that their agents have just withdrawn.
@@ -90,12 +100,16 @@ func (r *reconciler) recordOutages(now time.Time) {
 		r.observed.outcomes.AddTo(&s)
 		troubles = diagnose.Unserved(diagnose.Alone(&s))
 	}
-	for _, e := range r.outages.update(troubles, now) {
-		r.timeline.Record(e)
+	r.recordClients(r.observed.outages.update(troubles, r.observed.outcomes.TakeFailures(now), now))
+}
+
+func (p *Process) recordClients(entries []status.Entry) {
+	for _, e := range entries {
+		p.timeline.Record(e)
 		if e.To == outageBegan {
-			r.log.Warn("clients are not served", "what", e.Detail)
+			p.log.Warn("clients are not served", "what", e.Detail)
 		} else {
-			r.log.Info("clients no longer fail", "of", e.Subject)
+			p.log.Info("clients no longer fail", "of", e.Subject, "what", e.Detail)
 		}
 	}
 }
@@ -265,9 +279,13 @@ func (p *Process) groupOf(name string) (group string, ok bool) {
 	return "", false
 }
 
-// newest returns the end of this node's timeline.
+// newest returns the end of this node's timeline, and its last takeover.
 func (p *Process) newest() []status.Entry {
-	return entries(p.timeline.Query(timeline.Filter{Limit: maxNewest}))
+	last := p.timeline.Query(timeline.Filter{Limit: maxNewest})
+	if len(last) == maxNewest {
+		last = append(p.timeline.Query(timeline.Filter{Kinds: []string{timeline.KindState}, Before: last[0].Seq}), last...)
+	}
+	return entries(newestOf(last, maxNewest))
 }
 
 // recordHistory records the current figures of all balancers' frontends.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -240,7 +241,7 @@ func (r report) pack(limit int) ([]byte, error) {
 	r.Status.Members = nil
 	for _, less := range []func(){
 		func() {},
-		func() { r.Newest = r.Newest[max(0, len(r.Newest)-10):] },
+		func() { r.Newest = newestOf(r.Newest, 10) },
 		func() { r.Status.Pools = withoutDetails(r.Status.Pools) },
 		func() { r.Status.Pools = withoutCounters(r.Status.Pools) },
 		func() { r.Status.Pools = withoutBackends(r.Status.Pools) },
@@ -252,6 +253,21 @@ func (r report) pack(limit int) ([]byte, error) {
 		}
 	}
 	return nil, errors.New("this balancer's status is too large to be sent")
+}
+
+// newestOf returns the last n entries. If the last takeover of a VIP is older, it replaces the first of them.
+func newestOf(all []status.Entry, n int) []status.Entry {
+	first := max(0, len(all)-n)
+	newest := slices.Clone(all[first:])
+	for i, e := range slices.Backward(all) {
+		if e.Kind == timeline.KindState && e.Enters(status.GroupActive) {
+			if i < first {
+				newest[0] = e
+			}
+			break
+		}
+	}
+	return newest
 }
 
 // withoutDetails removes details of backends that only their own balancer's metrics show.

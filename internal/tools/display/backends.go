@@ -1,6 +1,7 @@
 package display
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,6 +50,7 @@ type BackendList struct {
 type backendRow struct {
 	Pool     string            `json:"pool"`
 	Backend  string            `json:"backend"`
+	Name     string            `json:"name,omitempty"` // from the configuration
 	Addr     string            `json:"addr"`
 	State    string            `json:"state"`   // as seen by all; if they differ, each balancer with its view
 	SeenBy   map[string]string `json:"seen_by"` // its state, by balancer
@@ -70,6 +72,8 @@ type poolRow struct {
 	EjectionsRefused uint64 `json:"ejections_refused"` // because too many were already ejected
 
 	Present []string `json:"present,omitempty"` // the server that has all connections; several if the balancers disagree
+
+	presentNames []string // the same for people
 }
 
 // String returns the row for people; "" if there is nothing to report.
@@ -102,8 +106,9 @@ func poolRows(c status.Cluster) []poolRow {
 			if i < 0 {
 				i, out = len(out), append(out, poolRow{Pool: p.Name})
 			}
-			if present := strings.TrimPrefix(p.Present, status.StaticPrefix); present != "" && !slices.Contains(out[i].Present, present) {
+			if present := status.ShortID(p.Present); present != "" && !slices.Contains(out[i].Present, present) {
 				out[i].Present = append(out[i].Present, present)
+				out[i].presentNames = append(out[i].presentNames, status.NamesIn(p).Of(p.Name, p.Present))
 			}
 			out[i].RetriesRefused += p.RetriesRefused
 			out[i].EjectionsRefused += p.EjectionsRefused
@@ -123,7 +128,7 @@ func backendsOf(c status.Cluster) (out BackendList) {
 		out.pools = append(out.pools, p.Name)
 		for _, b := range p.children {
 			row := backendRow{
-				Pool: p.Name, Backend: strings.TrimPrefix(b.Name, "static "), Addr: b.addr, State: b.State, SeenBy: map[string]string{}, Weight: b.weight,
+				Pool: p.Name, Backend: status.ShortID(b.Name), Name: b.Called, Addr: b.addr, State: b.State, SeenBy: map[string]string{}, Weight: b.weight,
 				Requests: b.Live.Requests, Errors: b.Live.Errors, OtherErrors: b.Live.OtherErrors, Current: b.Current, Why: b.why,
 			}
 			for _, s := range b.seen {
@@ -170,12 +175,12 @@ func (l *BackendList) print(w io.Writer, c status.Cluster) error {
 	}
 	t := newTable(w, "POOL", "BACKEND", "ADDRESS", "STATE", "WEIGHT", "REQ/S", "ERR/S", "NOW", "WHY NO REQUESTS")
 	for _, b := range l.Backends {
-		t.row(b.Pool, b.Backend, b.Addr, State(t.ink, b.State), fmt.Sprint(b.Weight), perSecond(b.Requests), errorRate(t.ink, b.Errors+b.OtherErrors), fmt.Sprint(b.Current), b.Why)
+		t.row(b.Pool, cmp.Or(b.Name, b.Backend), b.Addr, State(t.ink, b.State), fmt.Sprint(b.Weight), perSecond(b.Requests), errorRate(t.ink, b.Errors+b.OtherErrors), fmt.Sprint(b.Current), b.Why)
 	}
 	err := t.flush()
 	for _, p := range l.Pools {
 		if len(p.Present) > 0 {
-			fmt.Fprintf(w, "\npool %s: the present server is %s\n", p.Pool, strings.Join(p.Present, ", but on another balancer "))
+			fmt.Fprintf(w, "\npool %s: the present server is %s\n", p.Pool, strings.Join(p.presentNames, ", but on another balancer "))
 		}
 	}
 	printRefused(w, l.Pools)

@@ -1,6 +1,7 @@
 package display
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -20,12 +21,12 @@ func printPool(w io.Writer, p status.Pool, s *status.Status) error {
 		about += fmt.Sprintf(", %d up, %d expected", p.Up(), p.Expected)
 	}
 	if p.Present != "" {
-		about += ", present server " + strings.TrimPrefix(p.Present, status.StaticPrefix)
+		about += ", present server " + status.NamesIn(p).Of(p.Name, p.Present)
 	}
 	fmt.Fprintf(w, "\npool %s (%s)%s\n", color.To(w).Bold(p.Name), about, color.To(w).Yellow(exceptional(p)))
 	t := newTable(w, "BACKEND", "ADDRESS", "STATE", "SINCE", "WEIGHT", "REQUESTS", "NOW", "ERRORS", "LAST CHECK")
 	for _, b := range p.Backends {
-		t.row(b.ID, b.Endpoint(), State(t.ink, b.State)+phrase.Either(b.Backup, ", backup", ""), ago(now, b.Since), weight(b), fmt.Sprint(b.Requests),
+		t.row(cmp.Or(b.Name, b.ID), b.Endpoint(), State(t.ink, b.State)+phrase.Either(b.Backup, ", backup", ""), ago(now, b.Since), weight(b), fmt.Sprint(b.Requests),
 			inFlight(b), counted(t.ink, b.AllErrors(), fmt.Sprint(b.AllErrors())), b.Reason)
 	}
 	for _, b := range downRows(p, s.Outside) {
@@ -121,5 +122,5 @@ func describeOverride(b status.Backend, now time.Time) string {
 	if b.Override.Addr.IsValid() {
 		what = append(what, fmt.Sprintf("at %v", b.Override.Addr))
 	}
-	return fmt.Sprintf("%s: %s by hand, set by %s on %s %s ago", b.ID, strings.Join(what, " and "), b.Override.Who, b.Override.Node, ago(now, b.Override.At))
+	return fmt.Sprintf("%s: %s by hand, set by %s on %s %s ago", status.Titled(b.Name, b.ID), strings.Join(what, " and "), b.Override.Who, b.Override.Node, ago(now, b.Override.At))
 }

@@ -151,7 +151,7 @@ func printPools(w io.Writer, pools []*topRow, width int) error {
 		var notUp []string
 		for _, b := range p.children {
 			if b.State != string(status.BackendUp) {
-				notUp = append(notUp, fmt.Sprintf("%s (%s)", strings.TrimPrefix(b.Name, status.StaticPrefix), b.State))
+				notUp = append(notUp, fmt.Sprintf("%s (%s)", cmp.Or(b.Called, status.ShortID(b.Name)), b.State))
 			}
 		}
 		unserved := ""

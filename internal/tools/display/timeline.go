@@ -137,7 +137,7 @@ func entryLine(ink color.Ink, e status.Entry) string {
 	case "order":
 		fmt.Fprintf(b, "%s by %s: %s", e.Subject, e.Who, State(ink, e.To))
 	case "backend":
-		fmt.Fprintf(b, "%s in %s: %s", e.Subject, e.Group, change(ink, e))
+		fmt.Fprintf(b, "%s in %s: %s", status.Titled(e.Name, e.Subject), e.Group, change(ink, e))
 	default:
 		fmt.Fprintf(b, "%s: %s", e.Subject, change(ink, e))
 	}

@@ -161,7 +161,7 @@ func (m *topModel) print(w io.Writer) error {
 	for _, p := range pools {
 		t.topRow(p.Name, p)
 		for _, b := range sortRows(p.children, topOrders[m.order]) {
-			t.topRow("  "+b.Name, b)
+			t.topRow("  "+status.Titled(b.Called, b.Name), b)
 		}
 	}
 	return t.flush()

@@ -14,6 +14,7 @@ import (
 // balancer with most of its requests.
 type topRow struct {
 	Name     string      `json:"name"`
+	Called   string      `json:"backend_name,omitempty"` // for a backend: its name in the configuration, while Name is its ID
 	Pool     string      `json:"pool,omitempty"`  // for a backend
 	State    string      `json:"state,omitempty"` // for a backend: its state; for a pool: how many backends are up
 	Live     status.Live `json:"live"`
@@ -116,6 +117,7 @@ func (r *topRow) backend(node string, b status.Backend) {
 	one.add(b.Live, b.Recent, b.Current)
 	one.seen = append(one.seen, seenState{node, string(b.State)})
 	one.addr, one.weight, one.why = endpoint(b), b.Weight, cmp.Or(one.why, b.Why)
+	one.Called = cmp.Or(one.Called, b.Name)
 	r.Current += b.Current
 }
 
@@ -161,7 +163,7 @@ func sortRows(rows []*topRow, by string) []*topRow {
 		case "p99":
 			n = cmp.Compare(b.Live.P99, a.Live.P99)
 		}
-		return cmp.Or(n, strings.Compare(a.Name, b.Name))
+		return cmp.Or(n, strings.Compare(status.Titled(a.Called, a.Name), status.Titled(b.Called, b.Name)))
 	})
 	return rows
 }

@@ -2,7 +2,7 @@
 
 import { el, svgEl, text, cls, sync, badge, table, row } from "./dom.js";
 import { heard, errorRate } from "./cluster.js";
-import { duration, since, rate, count, counted, tone } from "./words.js";
+import { duration, since, rate, count, counted, tone, shortID } from "./words.js";
 import { spark } from "./charts.js";
 import { dismissApp, steerBackend, steerButton } from "./admin.js";
 
@@ -25,7 +25,7 @@ function backendsOf(c) {
   for (const v of c.nodes) for (const p of heard(v) ? v.status.pools ?? [] : []) {
     const pool = pools.get(p.name) ?? { name: p.name, policy: p.policy, expected: p.expected, present: new Set(), backends: new Map() };
     pools.set(p.name, pool);
-    if (p.present) pool.present.add(p.present.replace(/^static /, ""));
+    if (p.present) pool.present.add(p.backends?.find((b) => b.id === p.present)?.name ?? shortID(p.present));
     for (const b of p.backends ?? []) {
       if (!pool.backends.has(b.id)) pool.backends.set(b.id, { pool: p.name, id: b.id, at: v.status.at, seen: [] });
       pool.backends.get(b.id).seen.push({ node: v.node, b });
@@ -45,9 +45,10 @@ function backendsOf(c) {
   for (const pool of pools.values()) {
     const content = pool.expected > 0 && !(c.trouble ?? []).some((t) => t.pool === pool.name && t.id !== "clients-unserved");
     pool.all = [...pool.backends.values()];
+    for (const one of pool.all) one.name = one.seen.find((s) => s.b.name)?.b.name ?? shortID(one.id);
     for (const one of pool.all) one.state = one.seen.every((s) => s.b.state === one.seen[0].b.state) ? one.seen[0].b.state : "mixed";
     for (const one of pool.all) if (content && one.state === "down") one.state = "standby";
-    pool.all.sort((a, b) => (ranks[a.state] ?? 0) - (ranks[b.state] ?? 0) || a.id.localeCompare(b.id, undefined, { numeric: true }));
+    pool.all.sort((a, b) => (ranks[a.state] ?? 0) - (ranks[b.state] ?? 0) || a.name.localeCompare(b.name, undefined, { numeric: true }));
   }
   const inTrouble = (p) => (c.trouble ?? []).some((t) => t.bad && t.pool === p.name);
   return [...pools.values()].sort((a, b) => inTrouble(b) - inTrouble(a) || (ranks[a.all[0]?.state] ?? 9) - (ranks[b.all[0]?.state] ?? 9));
@@ -58,7 +59,7 @@ function fits(b) {
   const name = $("f-name").value.trim().toLowerCase(), pool = $("f-pool").value, state = $("f-state").value;
   if (pool && b.pool !== pool) return false;
   if (state === "not up" ? b.state === "up" : state && !b.seen.some((s) => s.b.state === state)) return false;
-  return !name || `${b.pool}/${b.id} ${b.seen[0].b.addr}`.toLowerCase().includes(name);
+  return !name || `${b.pool}/${b.name} ${b.pool}/${b.id} ${b.seen[0].b.addr}`.toLowerCase().includes(name);
 }
 
 export function filterTo(pool, state) {
@@ -123,19 +124,20 @@ function showPool(e, p) {
   e.more.hidden = p.fit.length <= few;
   e.more.setAttribute("aria-expanded", open.has(p.name));
   text(e.more, open.has(p.name) ? `Show ${few} only` : `Show all ${p.fit.length}`);
-  sync(e.table.tBodies[0], rows, (b) => b.id, (b) => {
+  sync(e.table.tBodies[0], rows, (b) => `${b.id} ${b.name}`, (b) => {
     const tr = row(columns);
     tr.name = el("span"); tr.addr = el("small", "mono"); tr.badge = el("span"); tr.spark = svgEl("spark");
     tr.cells[0].append(tr.name, tr.addr); tr.cells[1].append(tr.badge); tr.cells[5].append(tr.spark);
-    const name = `${b.pool}/${b.id.replace(/^static /, "")}`;
-    tr.cells[14].append(steerButton(`Steer ${b.id}`, () => (tr.className === "failed" ? dismissApp(name) : steerBackend(name, tr.weight))));
+    const unique = p.all.every((o) => o === b || o.name !== b.name); // the addresses of one host name share their name
+    const name = `${b.pool}/${unique ? b.name : shortID(b.id)}`;
+    tr.cells[14].append(steerButton(`Steer ${b.name}`, () => (tr.className === "failed" ? dismissApp(name) : steerBackend(name, tr.weight))));
     return tr;
   }, showBackend);
 }
 
 const errorCount = (b) => (b.errors ?? 0) + (b.outcomes?.app_error ?? 0) + (b.outcomes?.gave_up ?? 0);
 
-function showBackend(tr, { pool, id, at, state, seen, withdrawn }) {
+function showBackend(tr, { pool, id, name, at, state, seen, withdrawn }) {
   const b = seen.reduce((most, s) => ((s.b.live?.requests_per_s ?? 0) > (most.live?.requests_per_s ?? 0) ? s.b : most), seen[0].b);
   const sum = (of) => seen.reduce((n, s) => n + (of(s.b) ?? 0), 0);
   const requests = sum((b) => b.live?.requests_per_s), errors = sum(errorRate);
@@ -147,10 +149,10 @@ function showBackend(tr, { pool, id, at, state, seen, withdrawn }) {
   past.push(requests);
   if (past.length > 60) past.shift();
   sparks.set(key, past);
-  spark(tr.spark, past, `requests a second of ${id}, of late`);
+  spark(tr.spark, past, `requests a second of ${name}, of late`);
   const down = Math.min(...seen.map((s) => s.b.down_time ?? 0)); // a balancer that was cut off saw every backend down
   const check = (seen.find((s) => s.b.why)?.b.why ?? "") || (state === "up" ? "" : b.reason || b.last_error) || (b.checked_at ? `good, ${duration(b.check_took)}` : "");
-  text(tr.name, id.replace(/^static /, ""));
+  text(tr.name, name);
   text(tr.addr, tr.name.textContent === b.addr ? "" : b.addr);
   [null, null, since(at, b.since), check, rate(requests), null, rate(errors), duration(b.live?.p50), duration(b.live?.p99), count(sum((b) => b.current)), b.weight, count(sum((b) => b.requests)), count(sum(errorCount)), duration(down)]
     .forEach((v, i) => { if (v !== null) text(tr.cells[i], (state === "failed" || withdrawn) && i > 3 ? "–" : v); });

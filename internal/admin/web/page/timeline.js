@@ -76,10 +76,11 @@ export function showTimeline(c) {
     if (same) same.nodes.push(e.node);
     else events.push(e);
   }
-  sync(document.getElementById("timeline"), events.slice(0, shown), (e) => `${e.nodes} ${e.seq} ${e.up}`, (e) => {
+  const move = events.find((e) => e.kind === "state" && e.to === "active"); // the last one stays in view
+  sync(document.getElementById("timeline"), events.filter((e, i) => i < shown || e === move), (e) => `${e.nodes} ${e.seq} ${e.up} ${e === move}`, (e) => {
     const [summary, detail] = what(e), t = el("time", "", clock(e.time));
     t.dateTime = e.time;
     t.title = new Date(e.time).toLocaleString();
-    return el("li", e.kind, t, el("span", "node-name", e.nodes.toSorted().join(", ")), el("span", "kind", e.kind), el("span", "what", summary, " ", el("small", "", detail ?? "")));
+    return el("li", e === move ? "state last-move" : e.kind, t, el("span", "node-name", e.nodes.toSorted().join(", ")), el("span", "kind", e.kind), el("span", "what", summary, " ", el("small", "", detail ?? "")));
   }, () => {});
 }

@@ -76,6 +76,9 @@ const tones = {
 // tone is the colour of a state; its word always stands beside it.
 export function tone(state) { return tones[state] ?? ""; }
 
+// shortID is the ID of a backend as an operator types it.
+export const shortID = (id) => id.replace(/^static /, "");
+
 const became = { active: "took the VIP", backup: "is a backup", draining: "gives up the VIP", fault: "cannot hold the VIP", init: "leaves the election" };
 const backendIs = { drain: "is draining", maint: "is in maintenance" };
 const joined = { alive: "has joined", join: "has come", leave: "has left", left: "has left", failed: "has failed" };
@@ -90,7 +93,7 @@ export function what(e) {
     case "track": return [`The track ${e.subject} is ${e.to}`, e.detail];
     case "served": return [`${e.node} served its first request`, e.phases ? `${duration(e.phases.serve)} after the VIP was on the interface` : ""];
     case "member": return [`${e.subject} ${joined[e.to] ?? e.to}`, e.detail];
-    case "backend": return [`${e.subject.replace(/^static /, "")} of pool ${e.group} ${backendIs[e.to] ?? `is ${e.to || "gone"}`}`, e.detail];
+    case "backend": return [`${e.name ?? shortID(e.subject)} of pool ${e.group} ${backendIs[e.to] ?? `is ${e.to || "gone"}`}`, e.detail];
     case "order": return [`${e.subject}: ${e.to}`, [e.who, e.detail].filter(Boolean).join(" · ")];
     case "reload": return [`The configuration was ${e.to === "loaded" ? "reloaded" : e.to}`, [e.detail, e.who].filter(Boolean).join(" · ")];
     case "process": return [`${e.subject}: ${e.from ? e.from + " → " : ""}${e.to}`, e.detail];

@@ -38,6 +38,7 @@ type Window struct {
 	mu       sync.Mutex
 	buckets  map[key][]bucket // oldest first; none is empty
 	backlogs map[string]backlog
+	untaken  map[key]uint64 // the failures of frontends and pools since the last TakeFailures
 }
 
 // Totals are the counters in one report of a proxy.
@@ -49,7 +50,7 @@ func (w *Window) Add(last Totals, frontends []status.Frontend, pools []status.Po
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.buckets == nil {
-		w.buckets = map[key][]bucket{}
+		w.buckets, w.untaken = map[key][]bucket{}, map[key]uint64{}
 	}
 	totals := make(Totals, len(last))
 	each(frontends, pools, func(k key, total status.Outcomes, _ **status.Recent) {
@@ -59,6 +60,9 @@ func (w *Window) Add(last Totals, frontends []status.Frontend, pools []status.Po
 		totals[k] = total
 		if change := total.Since(last[k]); last != nil && change.Total() > 0 {
 			w.buckets[k] = appendTo(w.buckets[k], change, now)
+			if k.backend == "" && change.Unserved() > 0 {
+				w.untaken[k] += change.Unserved()
+			}
 		}
 	})
 	for k, all := range w.buckets {
@@ -186,6 +190,34 @@ func (w *Window) HasFailures() bool {
 		}
 	}
 	return len(w.backlogs) > 0
+}
+
+// Service is a frontend or a pool. The other name is empty.
+type Service struct{ Frontend, Pool string }
+
+// Failures are the clients of a Service that were not served.
+type Failures struct {
+	New    uint64    // since the last call of TakeFailures
+	Recent uint64    // in the window, the new ones included
+	First  time.Time // of those in the window
+}
+
+// TakeFailures returns the failures of each service that has new or recent ones.
+func (w *Window) TakeFailures(now time.Time) map[Service]Failures {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	all := map[Service]Failures{}
+	for k, buckets := range w.buckets {
+		if k.backend != "" {
+			continue
+		}
+		kept, sum := newest(buckets, now)
+		if i := slices.IndexFunc(kept, bucket.hasFailures); i >= 0 {
+			all[Service{k.frontend, k.pool}] = Failures{New: w.untaken[k], Recent: sum.Unserved(), First: kept[i].at}
+		}
+	}
+	clear(w.untaken)
+	return all
 }
 
 func each(frontends []status.Frontend, pools []status.Pool, visit func(k key, total status.Outcomes, field **status.Recent)) {
