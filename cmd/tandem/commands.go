@@ -200,9 +200,10 @@ func backendCommand(cmd *cobra.Command, command func(context.Context, *api.Clien
 }
 
 func backendNames(s status.Status) (names []string) {
+	called := status.NamesIn(s.Pools...)
 	for _, p := range s.Pools {
 		for _, b := range p.Backends {
-			names = append(names, cobra.CompletionWithDesc(strings.TrimPrefix(b.ID, "static "), string(b.State)+", pool "+p.Name))
+			names = append(names, cobra.CompletionWithDesc(called.Of(p.Name, b.ID), string(b.State)+", pool "+p.Name))
 		}
 	}
 	return names

@@ -47,7 +47,8 @@ or not a balancer is running. It checks:
 
 It changes nothing, but it sends ARP probes, contacts the other balancers and TCP backends,
 and tries to log in to MySQL servers. It reads the configuration file, or the same flags as
-'tandem lb'. Warnings alone do not make it fail.
+'tandem lb'. It fails if it finds an error, such as a site that serves nobody, but not for
+warnings alone.
 
 On an app server, it checks the apps in agent.toml instead. With --docker, it shows which
 containers an agent would register, and why it would skip the others.`,

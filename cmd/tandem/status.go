@@ -35,7 +35,8 @@ With --verbose or --node, or in a pipe, the output also shows:
   - the age of each balancer's report; after 3 s, its state is "unknown"
   - one balancer's handover test, processes, frontends and backends
 
---json includes every counter. Use --health as a container's health check.`,
+--json includes every counter, and the problems as "troubles". Use --health as a container's
+health check.`,
 		Example: `  tandem status
   tandem status --verbose
   tandem status --node lb2

@@ -28,8 +28,9 @@ func newTimeline() *cobra.Command {
 		GroupID: groupShow,
 		Args:    cobra.NoArgs,
 		Long: `Show events on all balancers, oldest first: VIP moves, membership and health changes, client
-failures, process restarts and operator commands (the kind "order"). A normal start appears
-as one line, unless you use --kind, --last, --watch or --json.
+failures, troubles that hooks were told of, process restarts and operator commands (the kind
+"order"). A normal start appears as one line, unless you use --kind, --last, --watch or
+--json.
 
 For a failed balancer, you see what it last reported. Times are converted to this balancer's
 clock, so nearly simultaneous events on different hosts may appear out of order.

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/hook"
 	"github.com/tandem-lb/tandem/internal/tools/display"
 )
@@ -37,7 +38,8 @@ func newWatch() *cobra.Command {
 		Use:     "watch [EVENT…] [-- PROGRAM ARG…]",
 		Short:   "print events, or run a program for each",
 		GroupID: groupShow,
-		Long: `Print each event, or run PROGRAM for it. Name the events that you want; the default is all.
+		Long: `Print each event, or run PROGRAM for it. Name the events that you want; the default is all
+but trouble.
 
 PROGRAM runs locally as your user. Like a [[hook]], it gets the event as JSON on standard
 input, and the main fields in its environment. Up to 256 events are queued while it runs.
@@ -196,7 +198,7 @@ func (w *watching) serve(ctx context.Context, lines <-chan json.RawMessage, out,
 			}
 		}
 	})
-	rule := hook.Rule{Name: w.program[0], Concurrency: w.concurrency, Queue: 256}
+	rule := hook.Rule{Name: w.program[0], Concurrency: w.concurrency, Queue: 256, Events: w.query.Events}
 	hook.Serve(ctx, []hook.Rule{rule}, events, func(ctx context.Context, s hook.Started) hook.Result {
 		return w.start(ctx, s.Event, out)
 	}, func(s hook.Started, r hook.Result) {
@@ -230,10 +232,13 @@ func eventLine(e hook.Event) string {
 	for _, m := range e.Members {
 		fmt.Fprintf(b, " %s (%s)", m.Name, m.Addr.Addr())
 	}
-	for _, word := range []string{e.Pool, e.Backend, e.Group, e.UserEvent} {
+	for _, word := range []string{e.Pool, status.Titled(e.BackendName, e.Backend), e.Group, e.UserEvent} {
 		if word != "" {
 			b.WriteString(" " + word)
 		}
+	}
+	if t := e.Trouble; t != nil {
+		b.WriteString(" " + t.Message)
 	}
 	if s := e.Shortage; s != nil {
 		fmt.Fprintf(b, ": wanted %d, up %d, missing %d", s.Wanted, s.Up, s.Missing)

@@ -34,12 +34,14 @@ const (
 	Stop = "stop" // this balancer ends in order, and a VIP group has left the election
 
 	Conflict = "conflict" // two nodes claim one VIP, or one name
+
+	Trouble = "trouble" // a trouble has begun or ended; only one balancer raises it
 )
 
 // Names lists all events.
 var Names = []string{
 	MemberJoin, MemberLeave, MemberFailed, MemberUpdate, User, BackendUp, BackendDown,
-	PoolBelowMinimum, PoolMinimumMet, Active, Backup, Draining, Fault, Conflict, Stop,
+	PoolBelowMinimum, PoolMinimumMet, Active, Backup, Draining, Fault, Conflict, Stop, Trouble,
 }
 
 // SerfNames lists the events that Serf also has.
@@ -73,6 +75,29 @@ type Event struct {
 	UserEvent string `json:"name,omitempty"`
 	Payload   []byte `json:"payload,omitempty"` // base64
 	Sender    string `json:"sender,omitempty"`  // the member that received it first
+
+	Trouble *TroubleChange `json:"trouble,omitempty"`
+}
+
+// Matches reports whether the event is for a hook or watcher that has asked for these names, or for all by naming none.
+// [Trouble] must be named, since a program that takes all events may not know it. It also comes from a backup, since no
+// balancer may be active.
+func (e Event) Matches(names []string, activeOnly bool) bool {
+	if e.Name == Trouble {
+		return slices.Contains(names, Trouble)
+	}
+	return (len(names) == 0 || slices.Contains(names, e.Name)) && (!activeOnly || e.Active)
+}
+
+// TroubleChange is the beginning or the end of a trouble.
+type TroubleChange struct {
+	State   string    `json:"state"`        // began or ended
+	ID      string    `json:"id,omitempty"` // its kind, as in the status
+	Key     string    `json:"key"`          // the same at its beginning and its end
+	Subject string    `json:"subject"`      // such as "pool web", "balancer lb1" or "cluster"
+	Outage  bool      `json:"outage"`       // the subject serves next to nobody
+	Since   time.Time `json:"since"`
+	Message string    `json:"message"` // one line for people
 }
 
 // Shortage compares how many backends of a pool are up with how many should be.
@@ -172,6 +197,13 @@ func (e Event) env() []string {
 	}
 	add("USER_EVENT", e.UserEvent)
 	add("SENDER", e.Sender)
+	if t := e.Trouble; t != nil {
+		add("STATE", t.State)
+		add("TROUBLE", t.ID)
+		add("SUBJECT", t.Subject)
+		add("OUTAGE", strconv.FormatBool(t.Outage))
+		add("MESSAGE", t.Message)
+	}
 	return clean(env)
 }
 

@@ -16,14 +16,10 @@ const MaxRunning = 32
 // Rule says which events a hook wants, and how many of its programs may run at the same time.
 type Rule struct {
 	Name        string
-	Events      []string // empty: all
+	Events      []string // see Event.Matches
 	ActiveOnly  bool     // only on the active balancer
 	Concurrency int      // at least 1
 	Queue       int      // waiting events, where merged ones count once; at least 1
-}
-
-func (r Rule) wants(e Event) bool {
-	return (len(r.Events) == 0 || slices.Contains(r.Events, e.Name)) && (!r.ActiveOnly || e.Active)
 }
 
 // Started is a program to run now.
@@ -119,7 +115,7 @@ func (s *Scheduler) Add(e Event) (dropped []string) {
 		s.states[e.Group] = e.Name
 	}
 	for _, d := range s.queues {
-		if !d.rule.wants(e) {
+		if !e.Matches(d.rule.Events, d.rule.ActiveOnly) {
 			continue
 		}
 		if n := len(d.waiting); n > 0 && d.waiting[n-1].merge(e) {

@@ -22,6 +22,9 @@ const (
 	minUnservedShare = 0.05
 )
 
+// nearlyAll is the share of failures from which a service counts as serving nobody.
+const nearlyAll = 0.9
+
 // IsOutage reports whether more clients were not served than stray errors explain. r may be nil.
 func IsOutage(r *status.Recent) bool {
 	return r != nil && r.Unserved() >= minUnserved && r.Share() >= minUnservedShare
@@ -149,7 +152,7 @@ func (f *finder) clients() {
 }
 
 func (s *service) trouble(c status.Cluster) Trouble {
-	t := Trouble{ID: ClientsUnserved, Bad: true}
+	t := Trouble{ID: ClientsUnserved, Bad: true, Outage: s.Share() >= nearlyAll}
 	t.Cause, _ = s.Cause()
 	if s.isPool {
 		t.Pool = s.name

@@ -28,7 +28,7 @@ type Finding struct {
 }
 
 // kinds says how the doctor rates a trouble that is bad or is not, and why it matters. Any other trouble is a warning if it
-// is bad, and else a note: scripts take an error for a fault of this host.
+// is bad, and else a note. An outage is always an error.
 var kinds = map[string]struct{ bad, otherwise, why string }{
 	"backend-unreachable":     {Error, Error, "they get no answer"},
 	"backend-without-vip":     {Error, Error, "it does not have the VIP, or a source filter at its switch port drops packets from the VIP, so its clients get no answer"},
@@ -98,6 +98,9 @@ func (d *doctor) trouble(t Trouble) {
 	if t.Bad {
 		level = cmp.Or(kind.bad, Warning)
 	}
+	if t.Outage {
+		level = Error
+	}
 	what := strings.TrimSuffix(t.What, ".")
 	if rest, ok := strings.CutPrefix(what, "The "); ok {
 		what = "the " + rest
@@ -157,8 +160,7 @@ func (d *doctor) otherKeys() []netip.Addr {
 // adverts checks whether this balancer and those that gossip knows hear each other.
 func (d *doctor) adverts() {
 	for _, node := range d.balancers(status.MemberFailed) {
-		d.add("balancer-gone", Error, "the balancer "+node+" has failed, or is cut off",
-			"without another balancer there is no takeover", "look at its power, its network and its log; 'tandem why --node "+node+"' shows what happened to it"+orDismiss(d.c, node))
+		d.add("balancer-gone", Error, "the balancer "+node+" has failed, or is cut off", "without another balancer there is no takeover", findGone(d.c, node))
 	}
 	if len(d.otherKeys()) > 0 { // the key is reported as the cause
 		return
@@ -178,6 +180,11 @@ func (d *doctor) adverts() {
 			}
 		}
 	}
+}
+
+// findGone is the remedy for a balancer that has failed.
+func findGone(c status.Cluster, node string) string {
+	return "look at its power, its network and its log; 'tandem why --node " + node + "' shows what happened to it" + orDismiss(c, node)
 }
 
 func (d *doctor) keys() {

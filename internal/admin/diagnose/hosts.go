@@ -121,7 +121,7 @@ func (f *finder) dependencies() {
 			}
 		}
 		for _, g := range v.Status.Groups {
-			f.forwarding(v.Node, g)
+			f.forwarding(v, g)
 			if r := g.Routes; r != nil && r.All && r.Why != "" && v.Status.Maint.IsZero() {
 				f.addOn(v.Node, "router-elsewhere", false, "tandem status --verbose, on "+v.Node, "Routers send no clients to %s: %s.", v.Node, r.Why)
 			}
@@ -130,7 +130,8 @@ func (f *finder) dependencies() {
 }
 
 // forwarding looks for packets that a balancer's kernel should forward, and does not.
-func (f *finder) forwarding(node string, g status.Group) {
+func (f *finder) forwarding(v status.NodeView, g status.Group) {
+	node := v.Node
 	if g.ForwardError != "" {
 		f.addOn(node, "forwarding-fails", true, "see its log; it keeps trying", "The kernel of %s does not forward as planned: %s.", node, g.ForwardError)
 	}
@@ -160,18 +161,9 @@ func (f *finder) forwarding(node string, g status.Group) {
 			case fw.NoVIP[id] != "":
 				kind, do = "backend-without-vip", addVIP(fw.NoVIP[id])
 			}
-			f.addOn(node, kind, true, do, "Clients of %s do not reach the backend %s through %s: %s.", fw.Frontend, status.Titled(f.nameOf(id), id), node, problems[id])
+			f.addOn(node, kind, true, do, "Clients of %s do not reach the backend %s through %s: %s.", fw.Frontend, v.Status.Titled(id), node, problems[id])
 		}
 	}
-}
-
-// nameOf returns the configured name of a backend in any pool; "" if it has none.
-func (f *finder) nameOf(id string) string {
-	named := backendViews(f.c, func(s backendView) bool { return s.b.ID == id && s.b.Name != "" })
-	if len(named) == 0 {
-		return ""
-	}
-	return named[0].b.Name
 }
 
 // addVIP says how a backend comes to answer from a VIP.

@@ -78,6 +78,21 @@ func (p *pool) empty() bool {
 	return len(p.up)+len(p.down)+len(p.paused) == 0 && !p.unchecked && !p.moreUp
 }
 
+// serves reports whether any balancer has a backend for the pool's clients. The pools that Tandem serves itself do not count.
+func (p *pool) serves() bool {
+	return (p.mostUp > 0 || p.panics) && p.name != settings.StatsPool && p.name != settings.MetricsPool
+}
+
+// dead reports whether the pool serves nobody, although its backends were not all taken out on purpose.
+func (p *pool) dead() bool {
+	ordered := p.inMaintenance || len(p.paused) > 0 && len(p.down)+p.appsDown == 0
+	return !p.serves() && !p.unchecked && !ordered
+}
+
+func (p *pool) allInMaintenance() bool {
+	return p.inMaintenance || len(p.inMaint) > 0 && len(p.inMaint) == len(p.up)+len(p.down)+len(p.paused)
+}
+
 // howPaused names the state of the paused backends.
 func (p *pool) howPaused() string {
 	switch len(p.inMaint) {
@@ -203,13 +218,16 @@ func (f *finder) backends() {
 	var notes []Trouble // limited separately, so that they displace nothing worse
 	pools := f.poolsOf()
 	deserted := f.deserted(pools)
+	anyServes := slices.ContainsFunc(pools, (*pool).serves) // then a pool without clients may be idle on purpose
 	for _, p := range pools {
 		if t, found := f.pool(p, len(failed[p.name]), outside[p.name]); found && reported < maxPools {
 			t.ID, t.Pool = "backends-missing", p.name
 			t.Bad, t.NotServing = t.Bad || deserted, len(p.up) == 0
+			t.Outage = t.Bad && p.dead() && !anyServes
 			unserved := slices.IndexFunc(f.all, func(t Trouble) bool { return t.ID == ClientsUnserved && t.Pool == p.name })
 			if unserved >= 0 && f.all[unserved].Cause == status.NoBackend { // one cause has one remedy
 				f.all[unserved].Do = t.Do
+				f.all[unserved].Outage = f.all[unserved].Outage && !p.allInMaintenance()
 			}
 			f.all, reported = append(f.all, t), reported+1
 		}

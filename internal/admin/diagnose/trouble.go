@@ -24,6 +24,9 @@ type Trouble struct {
 	Frontend string         `json:"frontend,omitempty"` // the frontend concerned
 	Cause    status.Outcome `json:"cause,omitempty"`    // of ClientsUnserved
 
+	// Outage says that a VIP, a pool or a frontend serves next to nobody, and that no operator has ordered that.
+	Outage bool `json:"outage,omitempty"`
+
 	// NotServing marks a note about a VIP or a pool that would fail a client now. It can wait, but all is not well.
 	NotServing bool `json:"-"`
 }
@@ -71,6 +74,11 @@ func Of(c status.Cluster) []Trouble {
 	f.certificates()
 	f.backends()
 	f.wrongGossipKeys()
+	for i := range f.all {
+		if t := &f.all[i]; t.ID == "nobody-active" {
+			t.Outage = t.Bad
+		}
+	}
 	slices.SortStableFunc(f.all, func(a, b Trouble) int { return cmp.Compare(rank(b), rank(a)) })
 	return f.all
 }
@@ -81,6 +89,9 @@ func rank(t Trouble) int {
 	}
 	return 0
 }
+
+// Shown returns all that the status shows: the missing keys, and then the problems.
+func Shown(c status.Cluster) []Trouble { return append(append([]Trouble{}, Exposure(c)...), Of(c)...) }
 
 type finder struct {
 	c   status.Cluster

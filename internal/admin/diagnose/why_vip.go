@@ -174,6 +174,8 @@ func concerns(o, e status.Entry) bool {
 		return e.Reason == "fitter" || !o.Agent
 	case timeline.KindCommand:
 		return movesVIP(o.Subject)
+	case timeline.KindTrouble:
+		return false
 	}
 	return true
 }

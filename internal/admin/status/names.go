@@ -59,3 +59,15 @@ func Titled(name, id string) string {
 	}
 	return name + " (" + ShortID(id) + ")"
 }
+
+// Titled does the same for a backend whose pool is not known.
+func (s *Status) Titled(id string) string {
+	for _, p := range s.Pools {
+		for i := range p.Backends {
+			if b := &p.Backends[i]; b.ID == id && b.Name != "" {
+				return Titled(b.Name, id)
+			}
+		}
+	}
+	return id
+}

@@ -32,6 +32,7 @@ type Entry struct {
 
 	Name     string    `json:"name,omitempty"`     // of the backend, from the configuration
 	Incident *Incident `json:"incident,omitempty"` // for clients that no longer fail
+	Alert    *Alert    `json:"alert,omitempty"`    // for a trouble; the admin API leaves it out
 
 	// Boot and ID identify a transition, so that it is not written twice: the keeper run that saw it, and its number
 	// there. Any other entry has those of the last transition before it. The admin API leaves them out.

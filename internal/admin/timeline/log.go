@@ -346,13 +346,14 @@ const (
 	KindPause   = "pause"   // a balancer that this node has replaced had only stood still; Detail says for how long
 	KindClients = "clients" // the clients of a frontend or pool began to fail, or that ended
 	KindTrack   = "track"   // a track began to fail, or succeeds again
+	KindTrouble = "trouble" // hooks were told that a trouble has begun or ended; Peer is the balancer that told them
 )
 
 // ConnectionsLost is the Reason of a pause that has outlasted proxy.pause_time.
 const ConnectionsLost = "connections-lost"
 
 // Kinds lists all kinds.
-var Kinds = []string{KindState, KindMember, KindBackend, KindCommand, KindProcess, KindReload, KindServed, KindPause, KindClients, KindTrack}
+var Kinds = []string{KindState, KindMember, KindBackend, KindCommand, KindProcess, KindReload, KindServed, KindPause, KindClients, KindTrack, KindTrouble}
 
 // Errors of a line that is not an entry.
 var (

@@ -29,7 +29,8 @@
 //
 // Balancers ask each other for their status by gossip's own connections: every second while somebody looks at it, else
 // every 5 s. So each can show the whole cluster, and the last status of a dead node with its age. Anybody with the
-// gossip key could send a false status, so nothing is decided by it.
+// gossip key could send a false status, so nothing but messages to people depends on it: package alerts decides from
+// these reports when hooks are told of a trouble, and by which balancer.
 //
 // Control ignores SIGTERM and SIGINT, and leaves the cluster when the keeper sends Stop. When the keeper is gone it
 // ends at once, without leaving: the next keeper starts a new one, which gets from the proxy what gossip has not told

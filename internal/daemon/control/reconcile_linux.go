@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"reflect"
+	"sync"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
@@ -25,6 +26,11 @@ func (p *Process) watchCluster(ctx context.Context) error {
 	if err := p.keeper.Send(&ipc.Ready{}); err != nil {
 		return err
 	}
+	var troubles sync.WaitGroup
+	defer troubles.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	troubles.Go(func() { p.raiseTroubles(ctx) }) // on another goroutine, since it waits for the other balancers
 	tick := time.NewTicker(refreshInterval)
 	defer tick.Stop()
 	tried := p.cluster.SeedsTried()

@@ -80,7 +80,7 @@ func redactOverride(o *status.Override) { o.Who = "" }
 var publicDetails = []string{timeline.KindState, timeline.KindMember, timeline.KindProcess, timeline.KindPause, timeline.KindClients}
 
 func redactEntry(e *status.Entry) {
-	e.Who = ""
+	e.Who, e.Alert = "", nil
 	if !slices.Contains(publicDetails, e.Kind) || mayQuoteHook(e.Reason) {
 		e.Detail = ""
 	}

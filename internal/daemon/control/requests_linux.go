@@ -35,7 +35,7 @@ func (p *Process) newDispatcher(ready <-chan struct{}) *dispatcher {
 
 func (p *Process) handleStatus(membership.Member, []byte) ([]byte, error) {
 	p.checkFile(context.Background(), fileWaitPeer)
-	return report{Status: p.status(), Newest: p.newest()}.pack(membership.MaxQuestion)
+	return report{Status: p.status(), Newest: p.newest(), Alerts: p.views.ownAlerts.Load()}.pack(membership.MaxQuestion)
 }
 
 func (p *Process) handleMembers(membership.Member, []byte) ([]byte, error) {

@@ -206,7 +206,7 @@ func served(m *ipc.Served) status.Entry {
 func entries(in []status.Entry) []status.Entry {
 	out := append([]status.Entry{}, in...)
 	for i := range out {
-		out[i].Boot, out[i].ID = 0, 0
+		out[i].Boot, out[i].ID, out[i].Alert = 0, 0, nil
 		if out[i].Kind == timeline.KindState {
 			out[i].Why = diagnose.Because(out[i])
 		}

@@ -37,7 +37,7 @@ func TestWaitingForTheFirstCheckIsNoDowntime(t *testing.T) {
 		is   status.Backend
 		want time.Duration
 	}{{"still unchecked", unchecked, 0}, {"up at its first check", up, 0}, {"up after a failed check", upAfterAFailure, time.Second}} {
-		p := &Process{began: began, timeline: recorder.New(nil)}
+		p := &Process{began: began, timeline: recorder.New(nil), pools: new(poolSet)}
 		p.timeline.Open("lb1", nil)
 		p.recordBackends(report(unchecked), report(c.is))
 		s := status.Status{At: began.Add(time.Minute), Pools: report(c.is).Pools}
@@ -49,7 +49,7 @@ func TestWaitingForTheFirstCheckIsNoDowntime(t *testing.T) {
 
 // When most agents of a pool fail, an app that was dropped a moment earlier returns to the pool until it is checked.
 func TestAFailedAppThatWaitsForACheckIsNoEvent(t *testing.T) {
-	p := &Process{observed: &observed{}, timeline: recorder.New(nil)}
+	p := &Process{observed: &observed{}, timeline: recorder.New(nil), pools: new(poolSet)}
 	p.timeline.Open("lb1", nil)
 	p.observed.setMembers([]membership.Member{{Name: "web1", State: membership.StateAlive}, {Name: "web2", State: membership.StateFailed}}, true)
 	p.recordBackends(&ipc.ProxyState{}, &ipc.ProxyState{Pools: []status.Pool{{Name: "web", Backends: []status.Backend{{ID: "web1", State: "down"}, {ID: "web2", State: "down"}}}}})

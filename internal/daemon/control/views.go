@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
@@ -38,6 +39,8 @@ type views struct {
 	query   func(ctx context.Context, node string) ([]byte, error)
 	others  func() []membership.Member // the other balancers that gossip knows, including dead ones
 	running sync.WaitGroup
+
+	ownAlerts atomic.Pointer[[]status.Alert] // for this balancer's own report; nil: it does not follow troubles
 
 	// These may be nil. They are called beside the other work, and may wait until their context ends.
 	reported func(context.Context, *status.Status) // gets each report before it is shown
@@ -200,11 +203,28 @@ func (v *views) list(now time.Time) (out []status.NodeView) {
 	return out
 }
 
-// refreshNow records that somebody looks, and asks the balancers whose reports are old. It returns when they have
-// answered, or after viewWait, or when ctx ends.
+// alerts returns the alerts of the other balancers that follow troubles, by name.
+func (v *views) alerts() map[string][]status.Alert {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	all := map[string][]status.Alert{}
+	for name, n := range v.nodes {
+		if n.report.Alerts != nil {
+			all[name] = *n.report.Alerts
+		}
+	}
+	return all
+}
+
+// refreshNow records that somebody looks, and waits for new reports.
 func (v *views) refreshNow(ctx context.Context) {
 	now := time.Now()
 	v.markViewed(now)
+	v.await(ctx, now)
+}
+
+// await asks the balancers whose reports are old. It returns when they have answered, or after viewWait, or when ctx ends.
+func (v *views) await(ctx context.Context, now time.Time) {
 	bound, cancel := context.WithTimeout(ctx, viewWait)
 	defer cancel()
 	for _, done := range v.refresh(now, viewFresh) {
@@ -217,7 +237,8 @@ func (v *views) refreshNow(ctx context.Context) {
 }
 
 // Balancers ask each other for their status, so that each can show the whole cluster. Any member with the gossip key
-// could send a false answer. So the answers are only shown, and no decision depends on them.
+// could send a false answer. So the answers are only shown to people, also by the event trouble, and no decision about
+// traffic depends on them.
 
 const (
 	statusRequest  = "status v1"
@@ -233,6 +254,8 @@ const (
 type report struct {
 	Status status.Status  `json:"status"`
 	Newest []status.Entry `json:"newest"`
+
+	Alerts *[]status.Alert `json:"alerts,omitempty"` // nil: it does not follow troubles
 }
 
 // pack encodes r in at most limit bytes. If it does not fit, older entries are removed first, then details of the

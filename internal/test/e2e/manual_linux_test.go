@@ -68,6 +68,7 @@ var notRunHere = map[string]string{
 	"traffic/agents: Middlewares":                            "the tests of labels have a sign-in service of their own",
 	"traffic/databases: Keep sessions when a balancer fails": "its recipe runs with real servers",
 	"failover/networks: Set it up":                           "it needs a cloud; the script has tests of its own",
+	"operate/monitor: Get a message when something breaks":   "it has a test of its own",
 	"traffic/tls: Use another authority":                     "it needs an account at an authority",
 }
 

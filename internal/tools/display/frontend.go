@@ -15,7 +15,7 @@ import (
 )
 
 // printForwards says where packets go that bypass the proxy.
-func printForwards(w io.Writer, all []status.Forward) {
+func printForwards(w io.Writer, s *status.Status, all []status.Forward) {
 	for _, f := range all {
 		if f.Error != "" && f.Frontend == "" {
 			fmt.Fprintf(w, "  %s: %s\n", color.To(w).Red("packets are not forwarded to backends"), f.Error)
@@ -26,10 +26,10 @@ func printForwards(w io.Writer, all []status.Forward) {
 		}
 		var to, not []string
 		for _, id := range slices.Sorted(maps.Keys(f.Backends)) {
-			to = append(to, fmt.Sprintf("%s (%d%%)", id, f.Backends[id]))
+			to = append(to, fmt.Sprintf("%s (%d%%)", s.Titled(id), f.Backends[id]))
 		}
 		for _, id := range slices.Sorted(maps.Keys(f.LeftOut)) {
-			not = append(not, fmt.Sprintf("%s (%s)", id, f.LeftOut[id]))
+			not = append(not, fmt.Sprintf("%s (%s)", s.Titled(id), f.LeftOut[id]))
 		}
 		fmt.Fprintf(w, "  packets for %s go to %s", f.Frontend, cmp.Or(strings.Join(to, ", "), color.To(w).Red("no backend")))
 		if len(not) > 0 {
@@ -42,7 +42,7 @@ func printForwards(w io.Writer, all []status.Forward) {
 		}
 		problems := f.Problems
 		for _, id := range slices.Sorted(maps.Keys(problems)) {
-			fmt.Fprintf(w, "  %s: %s; see 'tandem doctor'\n", color.To(w).Red(id), problems[id])
+			fmt.Fprintf(w, "  %s: %s; see 'tandem doctor'\n", color.To(w).Red(s.Titled(id)), problems[id])
 		}
 	}
 }

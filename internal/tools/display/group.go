@@ -71,7 +71,7 @@ func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []statu
 	printVotes(w, g.Votes)
 	printSpread(w, g.Spread)
 	printRoutes(w, g.Routes)
-	printForwards(w, g.Forwards)
+	printForwards(w, s, g.Forwards)
 	if g.Tracking != nil {
 		for _, warning := range g.Tracking.Warnings {
 			fmt.Fprintf(w, "  %s\n", color.To(w).Red(warning))

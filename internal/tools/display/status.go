@@ -3,6 +3,7 @@ package display
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -21,13 +22,6 @@ import (
 
 // Status shows one balancer (if node is empty, the answering one), or the overview of all.
 func Status(ctx context.Context, w io.Writer, client *api.Client, node string, all, asJSON bool) error {
-	if asJSON && node == "" && !all { // there is no need to wait for the other balancers
-		s, err := client.Status(ctx)
-		if err != nil {
-			return err
-		}
-		return JSON(w, s)
-	}
 	c, err := client.Cluster(ctx)
 	if err != nil {
 		return err
@@ -35,7 +29,7 @@ func Status(ctx context.Context, w io.Writer, client *api.Client, node string, a
 	v, err := pick(c, node)
 	switch {
 	case all && asJSON:
-		return JSON(w, c)
+		return jsonWithTroubles(w, c, c)
 	case all:
 		err := printCluster(w, c)
 		printReboots(w, c)
@@ -43,7 +37,7 @@ func Status(ctx context.Context, w io.Writer, client *api.Client, node string, a
 	case err != nil:
 		return err
 	case asJSON:
-		return JSON(w, v.Status)
+		return jsonWithTroubles(w, v.Status, c)
 	}
 	if err := printCluster(w, c); err != nil {
 		return err
@@ -51,6 +45,20 @@ func Status(ctx context.Context, w io.Writer, client *api.Client, node string, a
 	printReboots(w, c)
 	fmt.Fprintln(w)
 	return printStatus(w, c, v)
+}
+
+// jsonWithTroubles prints an object with one more field, for the troubles of the cluster. A struct that embeds the object
+// would not do, since a status has a MarshalJSON of its own.
+func jsonWithTroubles(w io.Writer, object any, c status.Cluster) error {
+	fields, err := json.Marshal(object)
+	if err != nil {
+		return err
+	}
+	troubles, err := json.Marshal(diagnose.Shown(c))
+	if err != nil {
+		return err
+	}
+	return JSON(w, json.RawMessage(fmt.Appendf(fields[:len(fields)-1], `,"troubles":%s}`, troubles)))
 }
 
 // printStatus prints the details of one balancer.

@@ -138,6 +138,8 @@ func entryLine(ink color.Ink, e status.Entry) string {
 		fmt.Fprintf(b, "%s by %s: %s", e.Subject, e.Who, State(ink, e.To))
 	case "backend":
 		fmt.Fprintf(b, "%s in %s: %s", status.Titled(e.Name, e.Subject), e.Group, change(ink, e))
+	case "trouble":
+		fmt.Fprintf(b, "%s of %s: %s", cmp.Or(e.Reason, e.Kind), e.Subject, e.To)
 	default:
 		fmt.Fprintf(b, "%s: %s", e.Subject, change(ink, e))
 	}

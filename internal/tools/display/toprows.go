@@ -15,8 +15,8 @@ import (
 type topRow struct {
 	Name     string      `json:"name"`
 	Called   string      `json:"backend_name,omitempty"` // for a backend: its name in the configuration, while Name is its ID
-	Pool     string      `json:"pool,omitempty"`  // for a backend
-	State    string      `json:"state,omitempty"` // for a backend: its state; for a pool: how many backends are up
+	Pool     string      `json:"pool,omitempty"`         // for a backend
+	State    string      `json:"state,omitempty"`        // for a backend: its state; for a pool: how many backends are up
 	Live     status.Live `json:"live"`
 	Current  int64       `json:"current"` // for a frontend: connections; for a backend: running requests
 	recent   status.Recent

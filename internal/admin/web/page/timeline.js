@@ -66,7 +66,7 @@ function eventsOf(v) {
 
 // sameEvent says whether two balancers have noted the same thing.
 const sameEvent = (a, b) => a.kind === b.kind && a.to === b.to && near(a, b) &&
-  (a.kind === "reload" ? a.detail === b.detail : (a.kind === "member" || a.kind === "backend") && a.subject === b.subject && a.group === b.group);
+  (a.kind === "reload" ? a.detail === b.detail : ["member", "backend", "trouble"].includes(a.kind) && a.reason === b.reason && a.subject === b.subject && a.group === b.group);
 
 export function showTimeline(c) {
   const events = [], all = c.nodes.flatMap(eventsOf);

@@ -90,6 +90,7 @@ export function what(e) {
     case "start": return [`${e.node} was started`, e.detail];
     case "pause": return [`${e.subject} stood still`, `for ${e.detail}`];
     case "clients": return [`Clients of ${e.subject} are ${e.to}`, e.detail];
+    case "trouble": return [`${e.reason === "outage" ? "An outage" : "A trouble"} of ${e.subject} ${e.to}`, e.detail];
     case "track": return [`The track ${e.subject} is ${e.to}`, e.detail];
     case "served": return [`${e.node} served its first request`, e.phases ? `${duration(e.phases.serve)} after the VIP was on the interface` : ""];
     case "member": return [`${e.subject} ${joined[e.to] ?? e.to}`, e.detail];

@@ -27,9 +27,12 @@ type feed struct {
 	events   []hook.Event
 	added    chan struct{} // closed with the next event
 	watchers int
+	named    map[string]int // by event, the watchers that have asked for it by name
 }
 
-func newFeed() *feed { return &feed{run: rand.Text(), added: make(chan struct{})} }
+func newFeed() *feed {
+	return &feed{run: rand.Text(), added: make(chan struct{}), named: map[string]int{}}
+}
 
 // add keeps an event, whose numbers grow by one, and wakes the watchers.
 func (f *feed) add(e hook.Event) {
@@ -67,20 +70,32 @@ func (f *feed) newest() uint64 {
 }
 
 // enter counts one more watcher, if there is room.
-func (f *feed) enter() bool {
+func (f *feed) enter(events []string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.watchers >= maxWatchers {
 		return false
 	}
 	f.watchers++
+	for _, name := range events {
+		f.named[name]++
+	}
 	return true
 }
 
-func (f *feed) leave() {
+func (f *feed) leave(events []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.watchers--
+	for _, name := range events {
+		f.named[name]--
+	}
+}
+
+func (f *feed) isNamed(event string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.named[event] > 0
 }
 
 // watch sends events until ctx ends or the watcher is gone. A watcher that comes back goes on where it was. A new one gets
@@ -91,10 +106,10 @@ func (f *feed) watch(ctx context.Context, q api.WatchQuery, send func(any) error
 			return &api.Error{Message: fmt.Sprintf("there is no event %q", name), Remedy: "the events are " + fmt.Sprint(hook.Names)}
 		}
 	}
-	if !f.enter() {
+	if !f.enter(q.Events) {
 		return &api.Error{Message: fmt.Sprintf("%d watchers are connected, which is the limit", maxWatchers), Remedy: "end some of them"}
 	}
-	defer f.leave()
+	defer f.leave(q.Events)
 	seq := q.After
 	switch q.Run {
 	case "":
@@ -117,7 +132,7 @@ func (f *feed) watch(ctx context.Context, q api.WatchQuery, send func(any) error
 		}
 		for _, e := range events {
 			seq = e.Seq
-			if (len(q.Events) > 0 && !slices.Contains(q.Events, e.Name)) || q.ActiveOnly && !e.Active {
+			if !e.Matches(q.Events, q.ActiveOnly) {
 				continue
 			}
 			if err := send(e); err != nil {

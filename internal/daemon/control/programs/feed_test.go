@@ -165,7 +165,7 @@ func TestAWatcherThatWasAwayTooLongLearnsHowMuchItMissed(t *testing.T) {
 func TestTooManyWatchersAreRefused(t *testing.T) {
 	f := newFeed()
 	for range maxWatchers {
-		if !f.enter() {
+		if !f.enter(nil) {
 			t.Fatal("refused too early")
 		}
 	}

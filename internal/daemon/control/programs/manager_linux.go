@@ -158,6 +158,9 @@ func (p *Manager) Watch(ctx context.Context, q api.WatchQuery, send func(any) er
 	return p.feed.watch(ctx, q, send)
 }
 
+// Watched reports whether a watcher has asked for an event by its name.
+func (p *Manager) Watched(event string) bool { return p.feed.isNamed(event) }
+
 // AddTo adds the results of hooks and templates to a status.
 func (p *Manager) AddTo(s *status.Status) { s.Hooks, s.Templates = p.hooks(), *p.files.Load() }
 
