@@ -144,7 +144,7 @@ func templateData(node string, seen snapshot, lists *ipc.Pools) template.Data {
 			}
 			out.Backends = append(out.Backends, template.Backend{
 				Name: strings.TrimPrefix(b.ID, staticPrefix), Host: host, Port: int(b.Addr.Port()),
-				Weight: b.Weight, State: state, Drain: b.Drain, Tags: tags[b.ID],
+				Weight: b.Weight, State: state, Drain: b.Drain || b.StickyOnly, Tags: tags[b.ID],
 			})
 		}
 		d.Pools = append(d.Pools, out)

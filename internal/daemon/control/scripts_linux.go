@@ -60,6 +60,8 @@ func (p snapshot) backend(pool, id string) *status.Backend {
 func showsEffect(b *status.Backend, o api.BackendCommand) bool {
 	fails := b.State == status.BackendDown && !b.CheckedAt.IsZero()
 	switch want := status.BackendState(o.State); {
+	case o.ZeroWeight:
+		return b.Weight == 0
 	case o.Weight != nil:
 		return b.Weight == *o.Weight
 	case o.MaxConn != nil:
@@ -68,8 +70,8 @@ func showsEffect(b *status.Backend, o api.BackendCommand) bool {
 		return b.Addr == *o.Addr
 	case want == status.BackendMaint:
 		return b.State == want
-	case want == status.BackendDrain:
-		return b.State == want || fails
+	case want == status.BackendDrain, want == api.StickyDrain:
+		return b.State == status.BackendDrain || fails
 	}
 	return b.State == status.BackendUp || fails
 }
