@@ -60,7 +60,7 @@ func (x *exchange) logFailure(b *Backend, kind failureKind, err error, status in
 		return
 	}
 	msg := "a request has failed"
-	attrs := []any{"frontend", x.c.f.name, "pool", b.pool.name, "backend", b.id, "addr", b.address()}
+	attrs := append([]any{"frontend", x.c.f.name}, b.logAttrs()...)
 	switch {
 	case x.raw:
 		msg = "a connection has failed"

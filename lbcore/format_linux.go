@@ -80,6 +80,9 @@ func (x *exchange) setFormatted(changes *http1.Fields, headers []formattedHeader
 	}
 	if b := x.rec.backend; b != nil {
 		e.Backend = b.id
+		if name := b.name.Load(); name != nil {
+			e.BackendName = *name
+		}
 	}
 	x.identify(&e)
 	for _, h := range headers {

@@ -143,7 +143,7 @@ func (b *Backend) eject(e *ejectionHistory, reason string, now time.Time) *eject
 	*e = next
 	b.ejections.Add(1)
 	p.refresh()
-	p.proxy.log.Warn("backend ejected", "pool", p.name, "backend", b.id, "addr", b.address(), "for", out.until.Sub(now), "reason", reason)
+	p.proxy.log.Warn("backend ejected", b.logAttrs("for", out.until.Sub(now), "reason", reason)...)
 	return out
 }
 
@@ -159,7 +159,7 @@ func (b *Backend) endEjection() bool {
 	if b.ejection.Swap(nil) == nil {
 		return false
 	}
-	b.pool.proxy.log.Info("an ejected backend is back", "pool", b.pool.name, "backend", b.id, "addr", b.address())
+	b.pool.proxy.log.Info("an ejected backend is back", b.logAttrs()...)
 	return true
 }
 

@@ -461,7 +461,7 @@ func (p *Pool) healthChanged(b *Backend, st *healthStatus, since time.Time) {
 		return
 	}
 	b.countChange(st.up)
-	attrs := []any{"pool", p.name, "backend", b.id, "addr", b.address(), "after", st.since.Sub(since).Round(time.Millisecond)}
+	attrs := b.logAttrs("after", st.since.Sub(since).Round(time.Millisecond))
 	if st.up {
 		p.proxy.log.Info("backend up", attrs...)
 		return

@@ -135,7 +135,7 @@ var (
 	SerfEvents = []string{"member-join", "member-leave", "member-failed", "member-update", "user"}
 	HookEvents = append(slices.Clone(SerfEvents),
 		"backend-up", "backend-down", "pool-below-minimum", "pool-minimum-met",
-		"active", "backup", "draining", "fault", "conflict", "stop")
+		"active", "backup", "draining", "fault", "conflict", "stop", "trouble")
 )
 
 // FileWord stands for the new file's name in Template.Check.

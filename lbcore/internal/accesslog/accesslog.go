@@ -41,7 +41,8 @@ type Entry struct {
 	Certificate *route.Certificate // the client's certificate
 
 	Rule, Pool, Backend string
-	Status              int // 0: no response was sent
+	BackendName         string // from the configuration
+	Status              int    // 0: no response was sent
 	In, Out             uint64
 
 	// How long the phases took; Never for one that was not reached.
@@ -223,6 +224,7 @@ func AppendJSON(dst []byte, e *Entry) []byte {
 	dst = optional(dst, `,"rule":`, []byte(e.Rule))
 	dst = optional(dst, `,"pool":`, []byte(e.Pool))
 	dst = optional(dst, `,"backend":`, []byte(e.Backend))
+	dst = optional(dst, `,"backend_name":`, []byte(e.BackendName))
 	if e.Status != 0 {
 		dst = strconv.AppendInt(append(dst, `,"status":`...), int64(e.Status), 10)
 	}
