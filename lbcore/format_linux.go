@@ -14,7 +14,8 @@ import (
 
 var ownPID = os.Getpid()
 
-// appendHeaders appends the value of each request header that f names. Each value is cut to limit bytes, and followed
+// appendHeaders appends the value of each request header that f names. Of several lines it takes the last one, and
+// unless f asks for the whole line, only the part after the last comma. Each value is cut to limit bytes, and followed
 // by a line feed.
 func (x *exchange) appendHeaders(dst []byte, f *format, limit int) []byte {
 	for _, h := range f.headers {

@@ -565,7 +565,7 @@ func (p *Pool) logTierChange(old, now tiers) {
 	}
 }
 
-// Bounds of PoolConfig's MaxConn, Queue and QueueTimeout.
+// Bounds of PoolConfig's MaxConn and Queue.
 const (
 	MaxMaxConn   = 1_000_000
 	MaxQueue     = 100_000

@@ -52,8 +52,8 @@ func (e *engine) freeWorker(b *Backend) {
 	}
 }
 
-// takeWorkerWanted claims one of freeWorker's pending requests. If it returns true, the caller must close its
-// connection to b.
+// takeWorkerWanted reports whether freeWorker still wants a connection to b closed, and if so decrements
+// b.workersWanted. After a true result, the caller must close its connection to b.
 func (b *Backend) takeWorkerWanted() bool {
 	for n := b.workersWanted.Load(); n > 0; n = b.workersWanted.Load() {
 		if b.workersWanted.CompareAndSwap(n, n-1) {

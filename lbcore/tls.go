@@ -160,7 +160,9 @@ func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer 
 	s.cfg.WrapSession, s.cfg.UnwrapSession = s.sealTicket, s.openTicket
 	authorities := c.ClientCAs
 	if authorities != nil && c.CheckClient != nil {
-		authorities = authorities.Clone() // open connections are checked again when this pointer changes
+		// CheckClient may decide differently after a reload, even with the same CAs. A new pointer makes the proxy
+		// check the client certificates of open connections again.
+		authorities = authorities.Clone()
 	}
 	switch c.ClientCerts {
 	case ClientCertsOptional:

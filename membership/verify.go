@@ -192,8 +192,8 @@ func (c *Cluster) handleProbe(wire, target string) {
 	})
 }
 
-// nodeByWire returns the memberlist node of the member called wire, even if that member was found dead. It returns nil
-// if the member is unknown.
+// nodeByWire returns the memberlist node with this wire name (see newWireName), even if its member was found dead.
+// It returns nil if the name is unknown.
 func (c *Cluster) nodeByWire(wire string) *memberlist.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()

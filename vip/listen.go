@@ -158,10 +158,10 @@ func (c *Claimer) Heard(list []Station, since time.Time) []Station {
 	return c.stations.heard(list, since)
 }
 
-// HeardOther reports whether an ARP or NDP frame from another host has arrived since the given time. Frames from the
-// hardware address in the argument than do not count; it may be nil. A true result proves that this node can receive.
-func (c *Claimer) HeardOther(than net.HardwareAddr, since time.Time) bool {
-	return c.stations.heardOther(than, since)
+// HeardOther reports whether an ARP or NDP frame from another host has arrived since the given time. If except is not
+// nil, frames from that hardware address do not count. A true result proves that this node can receive.
+func (c *Claimer) HeardOther(except net.HardwareAddr, since time.Time) bool {
+	return c.stations.heardOther(except, since)
 }
 
 // Limits of the answers in one second. A host asks for each address once a second, so the limits

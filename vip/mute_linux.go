@@ -327,7 +327,8 @@ func (m *kernelMuter) restore() bool {
 	return ok
 }
 
-// Follow implements follower: the rules contain this node's own address, which may have changed.
+// Follow reinstalls the nftables rules that mute the kernel if this node's own IP address has changed, because the
+// rules contain that address.
 func (m *kernelMuter) Follow(now Interface) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

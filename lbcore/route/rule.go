@@ -64,7 +64,7 @@ type Rule struct {
 
 	BodyLimit int64 `json:"max_body,omitempty"` // limit of a request's body in bytes; more is answered with 413; 0: the frontend's limit
 
-	Rate *Rate `json:"source_rate,omitempty"` // requests beyond this rate get a 429; nil: no limit
+	Rate *Rate `json:"source_rate,omitempty"` // a source's requests beyond this rate get a 429; nil: no limit
 
 	Auth string `json:"auth,omitempty"` // name of the user list whose passwords give access; "": no password is needed
 
