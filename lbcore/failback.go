@@ -134,7 +134,11 @@ func (p *Pool) presentTiers(t tiers) tiers {
 		p.present = p.find(server{id: id})
 	}
 	if was.id != "" && was.id != p.present.id {
-		p.proxy.log.Warn("another backend gets all connections", "pool", p.name, "backend", p.present.id, "before", was.id)
+		attrs := []any{"pool", p.name, "backend", p.present.id}
+		if i := slices.IndexFunc(p.backends, func(b *Backend) bool { return b.id == p.present.id }); i >= 0 {
+			attrs = p.backends[i].logAttrs()
+		}
+		p.proxy.log.Warn("another backend gets all connections", append(attrs, "before", was.id)...)
 	}
 	t = tiers{unchecked: t.unchecked}
 	for _, b := range p.backends {

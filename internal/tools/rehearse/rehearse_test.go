@@ -209,3 +209,11 @@ func TestAnOutageAboveTheDocumentedOneIsNotCalledThat(t *testing.T) {
 		t.Errorf("51 ms beside 30: got %q, want %q", got, want)
 	}
 }
+
+func TestThePlanCallsABackendByItsName(t *testing.T) {
+	s := targets{backend: "web/static 10.0.0.1:80", names: status.Names{{"web", "static 10.0.0.1:80"}: "shop1"}}
+	steps, _ := s.plan([]string{"drain"})
+	if len(steps) != 1 || !strings.Contains(steps[0].Does, "web/shop1") {
+		t.Errorf("%+v", steps)
+	}
+}

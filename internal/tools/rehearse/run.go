@@ -222,6 +222,7 @@ func (r *run) checkBaseline(before status.Cluster) *Finding {
 // failing names a backend that is up, but has failed requests or answered them with 500 and above between before and
 // after.
 func failing(before, after status.Cluster) string {
+	names := after.Names()
 	count := func(c status.Cluster) map[string]uint64 {
 		n := map[string]uint64{}
 		for _, v := range c.Nodes {
@@ -231,7 +232,7 @@ func failing(before, after status.Cluster) string {
 			for _, p := range v.Status.Pools {
 				for _, b := range p.Backends {
 					if b.State == status.BackendUp {
-						n[strings.Replace(p.Name+"/"+b.ID, "static ", "", 1)] += b.Errors + b.Status["5xx"]
+						n[names.Path(p.Name, b.ID)] += b.Errors + b.Status["5xx"]
 					}
 				}
 			}
@@ -534,7 +535,7 @@ func (r *run) stateOf(c status.Cluster, backend string) status.BackendState {
 func (r *run) untilUp(backend string) error {
 	err := r.until(stableMax, func(c status.Cluster) bool { return r.stateOf(c, backend) == status.BackendUp })
 	if err != nil {
-		return fmt.Errorf("%s is not up again: %w", backend, err)
+		return fmt.Errorf("%s is not up again: %w", r.targets.called(backend), err)
 	}
 	r.lastCommand = r.probe.clock()
 	return nil
@@ -546,7 +547,7 @@ func (r *run) drain() (*Finding, error) {
 		return nil, err
 	}
 	if err := r.until(stableMax, func(c status.Cluster) bool { return r.stateOf(c, r.drained) == status.BackendDrain }); err != nil {
-		return nil, fmt.Errorf("%s does not drain: %w", r.drained, err)
+		return nil, fmt.Errorf("%s does not drain: %w", r.targets.called(r.drained), err)
 	}
 	r.lastCommand = r.probe.clock()
 	if err := r.awaitStable(); err != nil {
@@ -595,7 +596,7 @@ func (r *run) loseBackend() (*Finding, error) {
 	err := r.until(seenMax, func(c status.Cluster) bool { return r.stateOf(c, b) == status.BackendDown })
 	if errors.Is(err, errTimeout) {
 		f = finding("let the pool's check ask the app itself, every few seconds, and no static backend have 'nocheck'",
-			"The check of %s never fails: for %v nothing reached it, and it still counted as up.", strings.Replace(b, "static ", "", 1), seenMax)
+			"The check of %s never fails: for %v nothing reached it, and it still counted as up.", r.targets.called(b), seenMax)
 	} else if err != nil {
 		return nil, err
 	}
@@ -626,7 +627,7 @@ func (r *run) restore() (left []Finding) {
 		r.printf("what is disturbed ends by itself within %v (%v)", blockFor, err)
 	}
 	if err := r.ready(ctx); err != nil {
-		left = append(left, *finding("tandem ready "+r.targets.backend, "%v.", err))
+		left = append(left, *finding("tandem ready "+r.targets.called(r.targets.backend), "%v.", err))
 	}
 	for ctx.Err() == nil {
 		err := r.makeActive(r.targets.active)

@@ -90,6 +90,13 @@ type targets struct {
 	backend     string // with its pool, for commands; "": none can be spared
 	agent       string // likewise, for a backend that an agent runs; "": none
 	hashed      bool   // their pool has the policy hash
+	names       status.Names
+}
+
+// called returns what to call a backend, given as POOL/ID, in a message.
+func (s targets) called(backend string) string {
+	pool, id, _ := strings.Cut(backend, "/")
+	return s.names.Path(pool, id)
 }
 
 // Finding is a problem to fix.
@@ -156,6 +163,7 @@ func chooseTargets(c status.Cluster, vip netip.Addr, pool string) (s targets, er
 		return s, errors.New("there is no pair: one balancer must be active, and another one there")
 	}
 	s.backend, s.agent = spare(own.Status, pool)
+	s.names = c.Names()
 	s.hashed = slices.ContainsFunc(own.Status.Pools, func(p status.Pool) bool {
 		return p.Policy == "hash" && strings.HasPrefix(s.backend, p.Name+"/")
 	})
@@ -207,7 +215,7 @@ func (s targets) plan(only []string) (steps []Step, left []string) {
 			left = append(left, step.Name+": with the policy hash, clients may wait for a silent backend until it is down")
 			continue
 		}
-		step.Does = strings.Replace(step.Does, "BACKEND", strings.Replace(backend, "static ", "", 1), 1)
+		step.Does = strings.Replace(step.Does, "BACKEND", s.called(backend), 1)
 		steps = append(steps, step)
 	}
 	return steps, left
