@@ -45,6 +45,20 @@ func (t *NeighbourTable) Of(index int) ([]Neighbour, error) {
 // Neighbours returns those of one interface. If the table changes while it is read, some may be missing.
 func Neighbours(index int) ([]Neighbour, error) { return neighbours(nil, index) }
 
+// ARPTable returns the MAC addresses of the IPv4 neighbours on all interfaces, or none if they cannot be read.
+func ARPTable() map[netip.Addr]string {
+	const anyInterface = 0
+	entries, _ := neighbours(nil, anyInterface)
+	all := map[netip.Addr]string{}
+	for _, n := range entries {
+		// On an interface without ARP, the kernel gives each neighbour the interface's own MAC address.
+		if n.Addr.Is4() && len(n.MAC) > 0 && n.State != unix.NUD_NOARP {
+			all[n.Addr] = n.MAC.String()
+		}
+	}
+	return all
+}
+
 func neighbours(sockets map[int]*nl.SocketHandle, index int) (all []Neighbour, _ error) {
 	request := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
 	request.Sockets = sockets

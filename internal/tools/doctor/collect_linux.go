@@ -50,7 +50,7 @@ func Collect(ctx context.Context, w Wanted, r *Running, listen time.Duration) Fa
 	wg.Go(func() { f.MySQL = mysqlServers(ctx, w.BareChecks) })
 	f.listenOnWires(ctx, listen)
 	wg.Wait()
-	f.Neighbours = neighboursHere()
+	f.Neighbours = hostnet.ARPTable()
 	return f
 }
 

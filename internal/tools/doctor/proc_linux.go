@@ -55,16 +55,3 @@ func listenersHere() (all []Listener, err error) {
 	}
 	return all, err
 }
-
-// neighboursHere returns the MAC addresses in the ARP table.
-func neighboursHere() map[netip.Addr]string {
-	proc, _ := procfs.NewDefaultFS()
-	entries, _ := proc.GatherARPEntries()
-	all := map[netip.Addr]string{}
-	for _, e := range entries {
-		if ip, ok := netip.AddrFromSlice(e.IPAddr); ok {
-			all[ip.Unmap()] = e.HWAddr.String()
-		}
-	}
-	return all
-}
