@@ -11,6 +11,7 @@ import (
 // else the last apply or reload. o has no files.
 func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 	t, all, err := c.waiting()
+	moving := all.moving()
 	if err == nil && t == nil { // the version that is on its way may become the last one
 		all, err = c.survey(o)
 	}
@@ -18,6 +19,9 @@ func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 		return Result{}, err
 	}
 	own := all[c.Self]
+	if t == nil && number == 0 && moving != nil && !own.Line.Has(moving.ID) { // the operator has most likely meant that one
+		return Result{}, fmt.Errorf("version %d was being undone already, and that is done now; run the command again to undo the change before it, too", moving.Number)
+	}
 	current, present, err := c.fetch(Request{Op: OpFetch, Sum: own.InEffect, Keys: true})
 	if err != nil {
 		return Result{}, err
@@ -53,6 +57,19 @@ func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 	}
 	c.sayKept(stays)
 	return c.Apply(back)
+}
+
+// moving returns a version that is on its way to the balancers or is being undone, or nil.
+func (all answers) moving() *Version {
+	for _, a := range all {
+		switch {
+		case a.Trial != nil && !a.Trial.Follows:
+			return new(a.Trial.Line.Head())
+		case a.GoesBack():
+			return a.Dropped.Version
+		}
+	}
+	return nil
 }
 
 // beforeLastChange returns the index of the version that was in effect before the last apply or reload.
