@@ -181,6 +181,12 @@ func failedChecks(pools []status.Pool) (all []rollout.FailedCheck) {
 	return all
 }
 
+// isWeightless says whether a pool has backends that are up, but only such with the weight 0.
+func isWeightless(p status.Pool) bool {
+	up := slices.DeleteFunc(slices.Clone(p.Backends), func(b status.Backend) bool { return b.State != status.BackendUp })
+	return len(up) > 0 && !slices.ContainsFunc(up, func(b status.Backend) bool { return b.Weight > 0 })
+}
+
 // hasReports says whether the keeper and the proxy have both reported. Just after a start the status is young, but empty.
 func hasReports(st *status.Status, o *outline) bool {
 	keeper := len(st.Groups) > 0 || len(o.vips) == 0
@@ -236,6 +242,9 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 	for _, p := range st.Pools {
 		if p.InMaintenance {
 			h.Closed = append(h.Closed, p.Name)
+		}
+		if isWeightless(p) {
+			h.Weightless = append(h.Weightless, p.Name)
 		}
 		if _, own := o.settle["pool."+p.Name]; own && !slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.State == status.BackendUp }) {
 			if empty[p.Name] = true; !p.InMaintenance { // which would be a new fault after a renaming

@@ -90,7 +90,9 @@ type Health struct {
 	Serving     []string `json:"serving,omitempty"`  // frontends
 	Unserved    []string `json:"unserved,omitempty"` // frontends whose own pool has no backend
 
-	Closed []string `json:"closed,omitempty"` // pools in maintenance; version 1.6 reports none
+	// Version 1.6 reports none of these.
+	Closed     []string `json:"closed,omitempty"`     // pools in maintenance
+	Weightless []string `json:"weightless,omitempty"` // pools that take no new clients, since their backends have the weight 0
 
 	VIPs  []netip.Addr  `json:"vips,omitempty"`  // of its configuration
 	Open  []string      `json:"open,omitempty"`  // its connections, such as "2 connections at :5432"

@@ -31,8 +31,10 @@ const (
 	allClients
 )
 
-// isDown says whether a pool serves nobody.
-func (h Health) isDown(pool string) bool { return h.isEmpty(pool) || slices.Contains(h.Closed, pool) }
+// isDown says whether a pool serves no new client.
+func (h Health) isDown(pool string) bool {
+	return h.isEmpty(pool) || slices.Contains(h.Closed, pool) || slices.Contains(h.Weightless, pool)
+}
 
 // downIn returns those of the pools that serve nobody, but none of the excused ones.
 func (h Health) downIn(pools, excused []string) []string {
@@ -63,6 +65,8 @@ func (h Health) describe(r Reroute, pool string) string {
 	state := "has no backend that is up"
 	if slices.Contains(h.Closed, pool) {
 		state = "is in maintenance"
+	} else if slices.Contains(h.Weightless, pool) {
+		state += " with a weight above 0"
 	}
 	return fmt.Sprintf("%s leads to the pool %s, which %s", r.What, pool, state)
 }

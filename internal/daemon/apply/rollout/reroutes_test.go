@@ -10,7 +10,7 @@ import (
 func to(pools ...string) Destination { return Destination{Pools: pools} }
 
 func TestOnlyARouteWhoseClientsFareWorseIsAFault(t *testing.T) {
-	h := Health{Closed: []string{"closed"}}.withEmptyPools([]string{"down", "dead", "new"})
+	h := Health{Closed: []string{"closed"}, Weightless: []string{"zero"}}.withEmptyPools([]string{"down", "dead", "new"})
 	for name, c := range map[string]struct {
 		Reroute
 		worse bool
@@ -18,6 +18,7 @@ func TestOnlyARouteWhoseClientsFareWorseIsAFault(t *testing.T) {
 		"to a pool that is up":        {Reroute{From: to("up"), To: to("other")}, false},
 		"to a pool that is down":      {Reroute{From: to("up"), To: to("down")}, true},
 		"to a pool in maintenance":    {Reroute{From: to("up"), To: to("closed")}, true},
+		"to a pool with the weight 0": {Reroute{From: to("up"), To: to("zero")}, true},
 		"from a redirect":             {Reroute{To: to("down")}, true},
 		"from a pool that is down":    {Reroute{From: to("dead"), To: to("down")}, false},
 		"from a refusal":              {Reroute{From: Destination{Refuses: true}, To: to("down")}, false},
