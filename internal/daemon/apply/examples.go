@@ -30,7 +30,12 @@ func examplesOf(r *route.Rule) []example {
 		if expr == "" {
 			return nil
 		}
-		return []string{lazyregexp.Example(expr)}
+		// The shortest match may be no proper host or path, as "api." and "//edit" are not.
+		full := lazyregexp.FullExample(expr)
+		if !strings.HasSuffix(expr, "$") {
+			return []string{full + "unnamed", full, lazyregexp.Example(expr)}
+		}
+		return []string{full, lazyregexp.Example(expr)}
 	}
 	below := func(prefixes []string) (paths []string) {
 		for _, prefix := range prefixes {
@@ -54,14 +59,50 @@ func examplesOf(r *route.Rule) []example {
 		all = vary(all, []string{query[1:], "unnamed" + query}, nil, func(e *example, query string) { e.query = "?" + query })
 	}
 	all = vary(all, slices.Concat(r.Hosts, matchOf(r.HostRegex)), r.NotHosts, func(e *example, host string) { e.host = hostFor(host) })
-	all = vary(all, r.Methods, r.NotMethods, func(e *example, method string) { e.method = method })
+	all = vary(all, methodsOf(r), r.NotMethods, func(e *example, method string) { e.method = method })
 	all = vary(all, slices.Concat(r.Paths, below(r.Prefixes), matchOf(r.Regex)), slices.Concat(r.NotPaths, below(r.NotPrefixes), matchOf(r.NotRegex)),
 		func(e *example, path string) { e.path = "/" + strings.TrimPrefix(path, "/") })
-	all = vary(all, r.Sources, r.NotSources, func(e *example, p netip.Prefix) { e.source = p.Addr() })
+	all = vary(all, sourcesOf(r), firstAddrs(r.NotSources), func(e *example, a netip.Addr) { e.source = a })
 	all = vary(all, r.Subjects, r.NotSubjects, func(e *example, s string) { e.certificate.Subject = s })
 	all = vary(all, r.Issuers, r.NotIssuers, func(e *example, s string) { e.certificate.Issuer = s })
 	all = vary(all, r.SANs, r.NotSANs, func(e *example, s string) { e.certificate.SANs = s })
 	return vary(all, r.Fingerprints, r.NotFingerprints, func(e *example, s string) { e.certificate.Fingerprint = strings.ReplaceAll(s, ":", "") })
+}
+
+// methodsOf returns methods that fit a rule.
+func methodsOf(r *route.Rule) []string {
+	if len(r.Methods) == 0 && slices.Contains(r.NotMethods, anyRequest.method) {
+		return []string{"UNNAMED"}
+	}
+	return r.Methods
+}
+
+// sourcesOf returns an address of each network that fits a rule. If the first address is excluded, it tries the last one.
+func sourcesOf(r *route.Rule) []netip.Addr {
+	excluded := func(a netip.Addr) bool {
+		return slices.ContainsFunc(r.NotSources, func(p netip.Prefix) bool { return p.Contains(a) })
+	}
+	if len(r.Sources) == 0 && excluded(anyRequest.source) {
+		return []netip.Addr{netip.MustParseAddr("2001:db8::1")}
+	}
+	all := firstAddrs(r.Sources)
+	for i, a := range all {
+		if excluded(a) {
+			last := a.AsSlice()
+			for bit := r.Sources[i].Bits(); bit < a.BitLen(); bit++ {
+				last[bit/8] |= 0x80 >> (bit % 8)
+			}
+			all[i], _ = netip.AddrFromSlice(last)
+		}
+	}
+	return all
+}
+
+func firstAddrs(networks []netip.Prefix) (all []netip.Addr) {
+	for _, p := range networks[:min(len(networks), maxVariants)] {
+		all = append(all, p.Addr())
+	}
+	return all
 }
 
 // vary gives all examples the first value that fits a condition. For each other value it adds a copy of the first example.

@@ -20,6 +20,9 @@ import (
 // maxMatches limits the examples of a frontend, multiplied by its rules. Those of changed rules come first.
 const maxMatches = 20_000_000
 
+// maxCombinations limits the examples that combine a host with the conditions of another rule.
+const maxCombinations = 20_000
+
 // routing is the part of a frontend that chooses pools.
 type routing struct{ settings.Frontend }
 
@@ -40,7 +43,10 @@ func (r *routing) sharesClients(o *routing) bool {
 func reroutes(was, next []routing) (all []rollout.Reroute) {
 	seen := map[string]bool{}
 	add := func(r rollout.Reroute) {
-		if key := fmt.Sprint(r.From, r.To, r.Added); !seen[key] && !r.To.Refuses && !reflect.DeepEqual(r.From, r.To) {
+		if r.To.Refuses || reflect.DeepEqual(r.From, r.To) {
+			return
+		}
+		if key := fmt.Sprint(r.From, r.To, r.Added); !seen[key] {
 			seen[key], all = true, append(all, r)
 		}
 	}
@@ -135,29 +141,33 @@ func (r *routing) conditions() (all []*route.Rule) {
 	return all
 }
 
-// examplesFor yields the examples of two sets of rules. Those that name no host are repeated for each host that has a rule.
+// examplesFor yields the examples of two sets of rules. Those that name no host are repeated for each host that has a rule:
+// the first example of each rule, and then its variants.
 func examplesFor(was, next []*route.Rule) iter.Seq[example] {
 	return func(yield func(example) bool) {
-		hosts, hostless := map[string]bool{}, []example(nil)
+		hosts := map[string]bool{}
+		var firsts, variants []example
 		if !yield(anyRequest) {
 			return
 		}
 		for _, rule := range changedFirst(slices.Concat(next, was)) {
-			for _, e := range examplesOf(rule) {
-				if !yield(e) {
+			for i, e := range examplesOf(rule) {
+				switch {
+				case !yield(e):
 					return
-				}
-				if e.host == anyRequest.host {
-					hostless = append(hostless, e)
-				} else {
+				case e.host != anyRequest.host:
 					hosts[e.host] = true
+				case i == 0:
+					firsts = append(firsts, e)
+				default:
+					variants = append(variants, e)
 				}
 			}
 		}
-		names := slices.Sorted(maps.Keys(hosts))
-		for _, e := range hostless {
+		names, left := slices.Sorted(maps.Keys(hosts)), maxCombinations
+		for _, e := range slices.Concat(firsts, variants) {
 			for _, e.host = range names {
-				if !yield(e) {
+				if left--; left < 0 || !yield(e) {
 					return
 				}
 			}
