@@ -70,14 +70,14 @@ func poolsForNewApps(was, next map[string]poolUse) (pools []string) {
 
 func (u poolUse) matters() bool { return u.routed || u.signIn || u.required }
 
-// addedAndIdlePools returns the new pools of next, and those on which no client depends if they are new or go out of use.
+// addedAndIdlePools returns the new pools of next, and the pools that go out of use.
 func addedAndIdlePools(was, next map[string]poolUse) (added, idle []string) {
 	for _, name := range slices.Sorted(maps.Keys(next)) {
 		old, existed := was[name]
 		if !existed {
 			added = append(added, name)
 		}
-		if !next[name].matters() && (!existed || old.matters()) {
+		if old.matters() && !next[name].matters() {
 			idle = append(idle, name)
 		}
 	}

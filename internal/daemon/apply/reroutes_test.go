@@ -78,7 +78,7 @@ func TestOnlyARouteThatDidNotExistCountsAsAdded(t *testing.T) {
 func TestAReportNamesThePoolsThatMayRecoverOrStayEmpty(t *testing.T) {
 	was := siteWith(t, "RULE; split = ['blue=1', 'web=1']")
 	r := was.compare(siteWith(t, "RULE; split = ['blue=0', 'web=1', 'red=0']; [pool.red]; backends = ['192.0.2.1:80']; [pool.green.check]; http = '/'"))
-	if got := fmt.Sprint(r.AddedPools, r.IdlePools, r.ChangedPools, r.Awaited); got != "[red] [blue red] [green] [the pool green has no backend that is up]" {
+	if got := fmt.Sprint(r.AddedPools, r.IdlePools, r.ChangedPools, r.Awaited); got != "[red] [blue] [green] [the pool green has no backend that is up]" {
 		t.Error(got)
 	}
 }

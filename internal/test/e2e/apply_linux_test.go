@@ -314,7 +314,7 @@ func TestApplyOfAFileThatOneBalancerCannotUseChangesNothing(t *testing.T) {
 			{p.conf + "[node.lb2]\ninterface = \"eth7\"\n", "lb2: "},
 			{p.conf + "[track.disk]\ncommand = [\"/usr/local/bin/none\"]\n", "programs do not travel"},
 			{strings.Replace(p.conf, "apply = true", "", 1), "lacks apply = true"},
-			{p.conf + "[pool.api]\nbackends = [\"192.168.42.21:3001\"]\n[[frontend.rule]]\npath_prefix = [\"/api\"]\npool = \"api\"\n", "the pool api has no backend that is up"},
+			{p.conf + "[pool.api]\nbackends = [\"192.168.42.21:3001\"]\n", "the pool api has no backend that is up"},
 		} {
 			p.put(proposal, c.text)
 			p.refused("lb1", c.reason, "apply", proposal)

@@ -149,7 +149,7 @@ type Report struct {
 	Reroutes     []Reroute `json:"reroutes,omitempty"`
 	AddedPools   []string  `json:"added_pools,omitempty"`
 	ChangedPools []string  `json:"changed_pools,omitempty"` // the version may bring their backends up
-	IdlePools    []string  `json:"idle_pools,omitempty"`    // they are new or go out of use, and get no clients
+	IdlePools    []string  `json:"idle_pools,omitempty"`    // they go out of use
 	Awaited      []string  `json:"awaited,omitempty"`       // the faults that may take Settle to show
 
 	Taken map[netip.Addr]string `json:"taken,omitempty"` // the MACs of hosts that answer for its new VIPs

@@ -85,7 +85,7 @@ func (h Health) worseRoutes(before Health, report Report, excused []string) (all
 	return all
 }
 
-// harmlessPools returns the pools that may be empty with a version: those that wait for apps or get no clients, and new ones
+// harmlessPools returns the pools that may be empty with a version: those that wait for apps or go out of use, and new ones
 // whose clients all failed before, as after the renaming of a pool that is down.
 func (r Report) harmlessPools(before Health) []string {
 	hurts := map[string]bool{}
