@@ -12,6 +12,9 @@ import (
 func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 	t, all, err := c.waiting()
 	moving := all.moving()
+	if err == nil && number != 0 && all[c.Self].Line.indexOf(number) < 0 {
+		err = errNoVersion(number) // before the survey, which may cut connections
+	}
 	if err == nil && t == nil { // the version that is on its way may become the last one
 		all, err = c.survey(o)
 	}
@@ -30,13 +33,13 @@ func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 		return c.undoTrial(t, all, current, o)
 	}
 	versions := own.Line.Versions
-	i := slices.IndexFunc(versions, func(v Version) bool { return v.Number == number })
+	i := own.Line.indexOf(number)
 	if number == 0 {
 		if i, err = c.beforeLastChange(all); err != nil {
 			return Result{}, err
 		}
 	} else if i < 0 {
-		return Result{}, fmt.Errorf("there is no version %d; 'tandem history' lists those that are kept", number)
+		return Result{}, errNoVersion(number)
 	}
 	back, stays, err := c.restore(versions[i], current, o)
 	if err != nil {
@@ -57,6 +60,15 @@ func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 	}
 	c.sayKept(stays)
 	return c.Apply(back)
+}
+
+// indexOf returns the index of the version with this number, or -1.
+func (l Line) indexOf(number int) int {
+	return slices.IndexFunc(l.Versions, func(v Version) bool { return v.Number == number })
+}
+
+func errNoVersion(number int) error {
+	return fmt.Errorf("there is no version %d; 'tandem history' lists those that are kept", number)
 }
 
 // moving returns a version that is on its way to the balancers or is being undone, or nil.

@@ -26,6 +26,15 @@ func TestOnlyAForcedCommandCutsTheConnectionsThatHoldUpARestart(t *testing.T) {
 	}
 }
 
+func TestAForcedRollbackToNoVersionCutsNoConnection(t *testing.T) {
+	w := draining(t, 4*time.Minute)
+	began := w.now
+	_, err := w.rollback(0, 99, force)
+	if took := w.now.Sub(began); err == nil || !strings.Contains(err.Error(), "there is no version 99") || took >= sayWaitAfter {
+		t.Errorf("after %v: %v", took, err)
+	}
+}
+
 func TestACommandDoesNotWaitForARestartWithoutEnd(t *testing.T) {
 	w := draining(t, time.Hour)
 	began := w.now
