@@ -119,7 +119,7 @@ func isLeaving(v status.NodeView) bool {
 
 // onlyTakenOut reports whether a pool lacks backends, and an operator has taken each of them out, as for a deployment.
 func onlyTakenOut(c status.Cluster, pool string) bool {
-	lacking := backendViews(c, func(s backendView) bool { return s.pool == pool && s.b.State != status.BackendUp })
+	lacking := backendViews(c, func(s backendView) bool { return s.pool == pool && s.b.ServiceState() != status.BackendUp })
 	return len(lacking) > 0 && !slices.ContainsFunc(lacking, func(s backendView) bool {
 		return s.b.State == status.BackendDown && (s.b.Override == nil || s.b.Override.State == "")
 	})

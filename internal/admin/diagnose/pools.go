@@ -38,8 +38,9 @@ func isOverloaded(b *status.Backend) bool { return b.Busy && b.Failure.Cause == 
 type pool struct {
 	name              string
 	up, down          []string
-	paused            []string // drained, or in maintenance
-	inMaint           []string // the latter
+	paused            []string // drained, in maintenance, or with the weight 0
+	inMaint           []string // the paused ones that are in maintenance
+	zeroWeight        []string // the paused ones that are up, but have the weight 0
 	full              []string // up, but with too many connections
 	reasons           []string // why backends are down, without repetitions
 	expected, missing int
@@ -52,7 +53,7 @@ type pool struct {
 	inMaintenance     bool   // as a whole
 	unchecked         bool   // a backend awaits its first check
 	moreUp            bool   // a report had no room for its backends
-	undo              string // what 'tandem ready' must name to give it a backend again
+	undo              string // the command that gives it a backend again
 
 	emptyAt      []string            // the balancers that see no backend up
 	upAt, downAt map[string][]string // by backend, the balancers that see it so
@@ -93,15 +94,32 @@ func (p *pool) allInMaintenance() bool {
 	return p.inMaintenance || len(p.inMaint) > 0 && len(p.inMaint) == len(p.up)+len(p.down)+len(p.paused)
 }
 
-// howPaused names the state of the paused backends.
+// howPaused names the states of the paused backends.
 func (p *pool) howPaused() string {
-	switch len(p.inMaint) {
-	case 0:
-		return "drained"
-	case len(p.paused):
-		return "in maintenance"
+	var states []string
+	if len(p.paused) > len(p.inMaint)+len(p.zeroWeight) {
+		states = append(states, "drained")
 	}
-	return "drained or in maintenance"
+	if len(p.inMaint) > 0 {
+		states = append(states, "in maintenance")
+	}
+	if len(p.zeroWeight) > 0 {
+		states = append(states, "at weight 0")
+	}
+	return strings.Join(states, " or ")
+}
+
+// restoreCommand returns the command that gives new clients to a healthy backend again, or "" if there is none. path is
+// the backend as POOL/BACKEND.
+func restoreCommand(b *status.Backend, path string) string {
+	switch {
+	case b.State == status.BackendDown:
+	case b.Override != nil && b.Override.State != "":
+		return "tandem ready " + phrase.ForShell(path)
+	case b.State == status.BackendUp && b.HasZeroWeight():
+		return "tandem weight " + phrase.ForShell(path) + phrase.Either(b.ZeroWeight, " 100", " own")
+	}
+	return ""
 }
 
 // disputed returns a backend that is down for one balancer and up for another; "" if there is none.
@@ -130,7 +148,7 @@ func refusedByFrontends(s *status.Status) map[string]bool {
 // poolsOf merges the reports. Pools without a backend that is up come first.
 func (f *finder) poolsOf() (all []*pool) {
 	byName := map[string]*pool{}
-	states := map[[2]string]status.BackendState{}
+	states, zeroWeight := map[[2]string]status.BackendState{}, map[[2]string]bool{}
 	var ids [][2]string
 	called := f.c.Names()
 	for _, v := range f.fresh() {
@@ -153,7 +171,7 @@ func (f *finder) poolsOf() (all []*pool) {
 				p.emptyAt = append(p.emptyAt, v.Node)
 			}
 			if reported.InMaintenance {
-				p.inMaintenance, p.undo = true, phrase.ForShell(p.name+"/*")
+				p.inMaintenance, p.undo = true, "tandem ready "+phrase.ForShell(p.name+"/*")
 			}
 			for _, b := range reported.Backends {
 				if b.State == status.BackendDown && !isDown(b) {
@@ -169,8 +187,8 @@ func (f *finder) poolsOf() (all []*pool) {
 				if b.State == status.BackendUp && b.Full && !slices.Contains(p.full, key[1]) {
 					p.full = append(p.full, key[1])
 				}
-				if b.State != status.BackendDown && b.Override != nil && b.Override.State != "" && p.undo == "" {
-					p.undo = phrase.ForShell(p.name + "/" + key[1])
+				if p.undo == "" && b.ServiceState() != status.BackendUp {
+					p.undo = restoreCommand(&b, p.name+"/"+key[1])
 				}
 				if b.Suspect && b.Reason != "" {
 					p.restarting = append(p.restarting, key[1])
@@ -190,7 +208,7 @@ func (f *finder) poolsOf() (all []*pool) {
 					ids = append(ids, key)
 				}
 				if was != status.BackendDown {
-					states[key] = b.State
+					states[key], zeroWeight[key] = b.ServiceState(), b.ServiceState() != b.State
 				}
 			}
 		}
@@ -205,6 +223,9 @@ func (f *finder) poolsOf() (all []*pool) {
 			p.paused, p.inMaint = append(p.paused, key[1]), append(p.inMaint, key[1])
 		default:
 			p.paused = append(p.paused, key[1])
+			if zeroWeight[key] {
+				p.zeroWeight = append(p.zeroWeight, key[1])
+			}
 		}
 	}
 	slices.SortStableFunc(all, func(a, b *pool) int { return cmp.Compare(min(1, len(a.up)), min(1, len(b.up))) })
@@ -313,7 +334,7 @@ func (f *finder) pool(p *pool, failed int, apps []status.Outside) (t Trouble, fo
 	}
 	switch {
 	case p.inMaintenance && len(p.up) == 0:
-		return Trouble{What: fmt.Sprintf("Pool %s is in maintenance: requests for it fail.", p.name), Do: "tandem ready " + p.undo}, true
+		return Trouble{What: fmt.Sprintf("Pool %s is in maintenance: requests for it fail.", p.name), Do: p.undo}, true
 	case all == 0 && p.appsDown > 0 && !p.moreUp:
 		t.What = fmt.Sprintf("No backend of pool %s is up: its requests fail. %s down.", p.name, plural.Count(p.appsDown, "app is", "apps are"))
 		t.Do = "tandem members"
@@ -329,7 +350,7 @@ func (f *finder) pool(p *pool, failed int, apps []status.Outside) (t Trouble, fo
 	case len(p.up) == 0 && len(p.down) == 0:
 		t.Bad, t.What, t.Do = p.refused, fmt.Sprintf("All backends of pool %s are %s: requests for it fail.", p.name, p.howPaused()), "tandem backends "+p.name
 		if p.undo != "" {
-			t.Do = "tandem ready " + p.undo
+			t.Do = p.undo
 		}
 	case len(p.up) == 0 && p.panics:
 		t.What = fmt.Sprintf("No backend of pool %s passes its checks (%s), so all get requests, as its panic_threshold says.", p.name, names(p.down))
@@ -343,7 +364,7 @@ func (f *finder) pool(p *pool, failed int, apps []status.Outside) (t Trouble, fo
 	case len(p.up) == 0 && len(p.paused) > 0:
 		t.What = fmt.Sprintf("No backend of pool %s is up: its requests fail. %s %s %s.", p.name, names(p.paused), phrase.Either(len(p.paused) == 1, "is", "are"), p.howPaused())
 		if p.undo != "" {
-			t.Do = "tandem ready " + p.undo
+			t.Do = p.undo
 		}
 		if p.missing == 0 { // the others are expected to be down, as the standbys of a database are
 			t.Do = phrase.Either(p.undo != "", t.Do, "tandem why "+phrase.ForShell(p.paused[0]))
@@ -359,7 +380,7 @@ func (f *finder) pool(p *pool, failed int, apps []status.Outside) (t Trouble, fo
 			t.What += fmt.Sprintf(" %s %s %s.", names(p.paused), phrase.Either(len(p.paused) == 1, "is", "are"), p.howPaused())
 		}
 		if p.undo != "" {
-			t.Do = "tandem ready " + p.undo
+			t.Do = p.undo
 		}
 	case p.missing == 0, len(p.down) == 0 && (p.missing <= failed+outside || f.justStarted()):
 		return t, false

@@ -127,7 +127,9 @@ func withApps(r status.Reboot, c status.Cluster, v status.NodeView) status.Reboo
 	if r.Safe == status.RebootNo || !v.Addr.IsValid() || v.Addr.Addr().IsLoopback() {
 		return r
 	}
-	elsewhere := func(b status.Backend) bool { return b.State == status.BackendUp && b.Addr.Addr() != v.Addr.Addr() }
+	elsewhere := func(b status.Backend) bool {
+		return b.ServiceState() == status.BackendUp && b.Addr.Addr() != v.Addr.Addr()
+	}
 	for _, o := range c.Nodes {
 		if o.Node == v.Node || !o.Fresh() {
 			continue

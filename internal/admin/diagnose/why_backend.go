@@ -357,6 +357,9 @@ func nextFor(s backendView, same []backendView) []string {
 		}
 		return next
 	}
+	if s.b.HasZeroWeight() {
+		return []string{fmt.Sprintf("'%s' gives it new clients again", restoreCommand(&s.b, s.pool+"/"+name))}
+	}
 	if s.present != "" && s.present != s.b.ID {
 		present := phrase.ForShell(s.called.Path(s.pool, s.present))
 		return []string{fmt.Sprintf("'tandem drain %s' ends the present server's sessions, and the first server that is up takes over; 'tandem ready %[1]s' undoes the drain", present)}

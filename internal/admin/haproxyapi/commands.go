@@ -353,8 +353,7 @@ func ownWeight(b status.Backend) int {
 
 // weightOf returns the server's present weight, which for HAProxy may be 0.
 func weightOf(b status.Backend) int {
-	overridden := b.Override != nil && b.Override.Weight > 0
-	if b.ZeroWeight && !overridden {
+	if b.HasZeroWeight() {
 		return 0
 	}
 	return b.Weight

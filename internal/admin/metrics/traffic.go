@@ -304,12 +304,12 @@ var backendStates = []string{"up", "down", "drain", "maint"}
 // poolFamilies count from the start of the serving proxy.
 var poolFamilies = []family{
 	{
-		"tandem_pool_backends", gauge, "Backends of a pool by state. An app that its agent finds not well is down.", labels("pool", "state"),
+		"tandem_pool_backends", gauge, "Backends of a pool by state. An app that its agent finds not well is down, and a healthy one with the weight 0 drains.", labels("pool", "state"),
 		func(s *status.Status, add func(float64, ...string)) {
 			for _, p := range s.Pools {
 				n := map[string]int{"down": p.AppsDown}
 				for _, b := range p.Backends {
-					n[string(b.State)]++
+					n[string(b.ServiceState())]++
 				}
 				for _, state := range backendStates {
 					add(float64(n[state]), p.Name, state)

@@ -122,11 +122,11 @@ type Pool struct {
 	Outages Outages `json:"outages,omitzero"`
 }
 
-// Up returns the number of backends that are up.
+// Up returns the number of backends that are up for new clients.
 func (p Pool) Up() int {
 	n := p.MoreUp
-	for _, b := range p.Backends {
-		if b.State == BackendUp {
+	for i := range p.Backends {
+		if p.Backends[i].ServiceState() == BackendUp {
 			n++
 		}
 	}
@@ -192,6 +192,22 @@ type Backend struct {
 
 	Outcomes Outcomes `json:"outcomes,omitzero"`
 	Recent   *Recent  `json:"recent,omitempty"` // nil: it has had no clients of late
+}
+
+// HasZeroWeight reports whether the file or an operator has given b the weight 0.
+func (b *Backend) HasZeroWeight() bool {
+	if h := b.Override; h != nil {
+		return h.Weight == 0 && (b.ZeroWeight || b.Weight == 0 && h.OwnWeight > 0)
+	}
+	return b.ZeroWeight
+}
+
+// ServiceState returns b's state as a new client meets it. For that client, a backend with the weight 0 drains.
+func (b *Backend) ServiceState() BackendState {
+	if b.State == BackendUp && b.HasZeroWeight() {
+		return BackendDrain
+	}
+	return b.State
 }
 
 // Endpoint returns where the backend listens.

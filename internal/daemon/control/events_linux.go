@@ -84,8 +84,8 @@ func raisesEvents(k *ipc.KeeperState) bool {
 	return k != nil && (len(k.Groups) == 0 || k.Groups[0].State == hook.Active)
 }
 
-// upNow counts the backends that are up in each pool. active says whether this node raises the events. known is false
-// until the seeds have been tried and the proxy has its lists.
+// upNow counts the backends that are up for new clients in each pool.
+// active says whether this node raises the events. known is false until the seeds have been tried and the proxy has its lists.
 func (p *Process) upNow() (up map[string]int, active, known bool) {
 	seen := p.observed.snapshot()
 	active, proxy := raisesEvents(seen.keeper), seen.proxy
@@ -95,7 +95,7 @@ func (p *Process) upNow() (up map[string]int, active, known bool) {
 	up = make(map[string]int)
 	for _, pool := range proxy.Pools {
 		for _, b := range pool.Backends {
-			if b.State == status.BackendUp {
+			if b.State == status.BackendUp && b.Weight > 0 {
 				up[pool.Name]++
 			}
 		}

@@ -46,7 +46,11 @@ func TestAShortageIsRaisedOnceTheProxyAndTheSeedsAreKnown(t *testing.T) {
 	if _, _, known := p.upNow(); known {
 		t.Error("nothing has been heard of the proxy, and the pools' backends are known")
 	}
-	p.observed.latest.proxy, p.observed.latest.seedsTried = proxyWith(backendIn("a", "up"), backendIn("b", "down"), backendIn("c", "drain")), true
+	p.observed.latest.proxy = proxyWith(
+		status.Backend{ID: "a", State: "up", Weight: 1}, status.Backend{ID: "b", State: "down", Weight: 1},
+		status.Backend{ID: "c", State: "drain", Weight: 1}, status.Backend{ID: "d", State: "up", Weight: 0},
+	)
+	p.observed.latest.seedsTried = true
 	if up, active, known := p.upNow(); !known || !active || up["web"] != 1 {
 		t.Errorf("up %v, active %v, known %v", up, active, known)
 	}

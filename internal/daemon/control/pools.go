@@ -422,12 +422,7 @@ func addIdleReasons(s *status.Status) {
 func usedInPanic(b *status.Backend) bool {
 	drained := b.Override != nil && b.Override.State != ""
 	failsChecks := b.State == status.BackendDown && !b.CheckedAt.IsZero()
-	return failsChecks && !drained && !hasZeroWeight(*b) && !b.Backup && !b.Avoided
-}
-
-// hasZeroWeight reports whether the file or an operator has given b the weight 0.
-func hasZeroWeight(b status.Backend) bool {
-	return b.Weight == 0 && (b.ZeroWeight || b.Override != nil)
+	return failsChecks && !drained && !b.HasZeroWeight() && !b.Backup && !b.Avoided
 }
 
 // idleReason returns why a backend gets no new requests; "" if it may get some.
@@ -447,7 +442,7 @@ func idleReason(b status.Backend) string {
 		return b.Orphan.Explain()
 	case b.State == status.BackendDrain:
 		return "Its agent drains it, as it does before it stops the app or ends itself."
-	case b.State == status.BackendUp && hasZeroWeight(b):
+	case b.State == status.BackendUp && b.HasZeroWeight():
 		return "Its weight is 0, so it gets only requests whose sticky cookie names it."
 	case b.Avoided && b.Reason != "":
 		return "Its last check has failed (" + b.Reason + "), so other backends get the new requests that do not stick to it."

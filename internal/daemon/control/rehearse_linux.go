@@ -68,7 +68,7 @@ func (p *Process) redundantBackend(name string) (ipc.Backend, error) {
 	for _, v := range proxies {
 		for _, known := range v.reported.Pools {
 			for _, o := range known.Backends {
-				if known.Name == pool && o.ID != b.ID && o.State == status.BackendUp {
+				if known.Name == pool && o.ID != b.ID && o.State == status.BackendUp && o.Weight > 0 {
 					return b, nil
 				}
 			}

@@ -113,7 +113,7 @@ func describeOverride(b status.Backend, now time.Time) string {
 	if b.Override.State != "" {
 		what = append(what, string(b.Override.State))
 	}
-	if b.Override.Weight != 0 || b.Weight == 0 && b.Override.OwnWeight > 0 {
+	if b.Override.Weight != 0 || b.HasZeroWeight() && !b.ZeroWeight {
 		what = append(what, fmt.Sprintf("weight %d", b.Override.Weight))
 	}
 	if b.Override.MaxConn != 0 {

@@ -175,7 +175,7 @@ func spare(st *status.Status, pool string) (any, agent string) {
 	for _, p := range st.Pools {
 		var up []status.Backend
 		for _, b := range p.Backends {
-			if b.State == status.BackendUp && !b.Backup && b.Socket == "" { // packets to a Unix socket cannot be blocked
+			if b.ServiceState() == status.BackendUp && !b.Backup && b.Socket == "" { // packets to a Unix socket cannot be blocked
 				up = append(up, b)
 			}
 		}
