@@ -142,7 +142,7 @@ func (p *Pool) presentTiers(t tiers) tiers {
 	}
 	t = tiers{unchecked: t.unchecked}
 	for _, b := range p.backends {
-		if b.id == p.present.id && b.available() {
+		if b.id == p.present.id && b.available() && !b.stickOnly.Load() {
 			t.avail, t.onBackups = []*Backend{b}, b.backup.Load()
 		}
 	}

@@ -383,7 +383,7 @@ func (v *poolView) factsOf(b *Backend) backendFacts {
 // before the first Set. The other is after the last backend has drained or left, which happens when an app restarts
 // together with its agent. p.mu is held.
 func (p *Pool) awaitedUntil(old, next *poolView) time.Duration {
-	stays := func(b *Backend) bool { return !b.drain.Load() }
+	stays := func(b *Backend) bool { return !b.drain.Load() && !b.stickOnly.Load() }
 	wait := p.cfg.restartWait()
 	switch {
 	case len(next.avail) > 0, p.keepsShare.Load(), wait == 0:
