@@ -30,7 +30,7 @@ func inFlight(name string, proxies []proxyView) protocol.InFlight {
 		}
 		for _, pool := range p.sent.Pools {
 			for _, b := range pool.Backends {
-				if membership.AppMember(b.ID) == name && !b.Drain {
+				if membership.AppMember(b.ID) == name && (!b.Drain || b.KeepSticky) {
 					answer.Accepting = true
 				}
 			}

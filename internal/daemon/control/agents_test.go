@@ -35,6 +35,7 @@ func TestADrainedAgentLearnsWhatIsUnderWayOnAllProxies(t *testing.T) {
 		"a new proxy":                {[]proxyView{{nil, reported()}, {told(drains), reported(done)}}, protocol.InFlight{Accepting: true}},
 		"gossip has not come":        {[]proxyView{{told(serves), reported(up)}}, protocol.InFlight{Accepting: true}},
 		"the proxy has not answered": {[]proxyView{{told(drains), reported(up, other)}}, protocol.InFlight{Accepting: true}},
+		"sticky clients still come":  {[]proxyView{{told(ipc.Backend{ID: "s1", Drain: true, KeepSticky: true}), reported(done)}}, protocol.InFlight{Accepting: true}},
 		"under way":                  {[]proxyView{{told(drains), reported(busy, other)}}, protocol.InFlight{Requests: 3}},
 		"under way on an old proxy":  {[]proxyView{{told(drains), reported(busy)}, {told(drains), reported(done)}}, protocol.InFlight{Requests: 3}},
 		"nothing under way":          {[]proxyView{{told(drains), reported(done, other)}}, protocol.InFlight{}},
