@@ -148,7 +148,8 @@ func Unserved(c status.Cluster) (all []Trouble) {
 
 func (f *finder) clients() {
 	all := Unserved(f.c)
-	f.all = append(f.all, all[:min(len(all), maxPools)]...)
+	shown := min(len(all), maxPools)
+	f.all, f.omitted = append(f.all, all[:shown]...), append(f.omitted, all[shown:]...)
 }
 
 func (s *service) trouble(c status.Cluster) Trouble {

@@ -39,13 +39,15 @@ type Condition struct {
 func Conditions(c status.Cluster) (all []Condition, complete bool) {
 	cutOff := slices.ContainsFunc(groupsOf(c), func(group string) bool { return isCutOff(c, group) })
 	var found []Condition
-	for _, t := range Of(c) {
+	f := find(c)
+	for _, t := range f.all {
 		if (t.Bad || t.NotServing) && (!cutOff || t.ID == "nobody-active") { // if it is cut off, all else only seems to have failed
 			found = append(found, conditionsOf(c, t)...)
 		}
 	}
 	if !cutOff {
 		found = append(found, goneBalancers(c)...)
+		found = append(found, withoutRoom(c, f.omitted)...)
 	}
 	for _, one := range found {
 		switch i := slices.IndexFunc(all, func(o Condition) bool { return o.Key == one.Key }); {
@@ -60,7 +62,22 @@ func Conditions(c status.Cluster) (all []Condition, complete bool) {
 			}
 		}
 	}
-	return all, !cutOff && !(&finder{c: c}).justStarted()
+	return all, !cutOff && !f.justStarted()
+}
+
+// withoutRoom returns the conditions of troubles that the status omits. They begin no alert, which bounds the messages
+// when many pools fail at once, but they keep one from ending.
+func withoutRoom(c status.Cluster, omitted []Trouble) (all []Condition) {
+	for _, t := range omitted {
+		if !t.Bad && !t.NotServing {
+			continue
+		}
+		for _, one := range conditionsOf(c, t) {
+			one.Urgency, one.What = Lingering, ""
+			all = append(all, one)
+		}
+	}
+	return all
 }
 
 func conditionsOf(c status.Cluster, t Trouble) []Condition {

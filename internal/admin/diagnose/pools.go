@@ -240,8 +240,15 @@ func (f *finder) backends() {
 	pools := f.poolsOf()
 	deserted := f.deserted(pools)
 	anyServes := slices.ContainsFunc(pools, (*pool).serves) // then a pool without clients may be idle on purpose
+	add := func(t Trouble) {
+		if reported++; reported <= maxPools {
+			f.all = append(f.all, t)
+		} else {
+			f.omitted = append(f.omitted, t)
+		}
+	}
 	for _, p := range pools {
-		if t, found := f.pool(p, len(failed[p.name]), outside[p.name]); found && reported < maxPools {
+		if t, found := f.pool(p, len(failed[p.name]), outside[p.name]); found {
 			t.ID, t.Pool = "backends-missing", p.name
 			t.Bad, t.NotServing = t.Bad || deserted, len(p.up) == 0
 			t.Outage = t.Bad && p.dead() && !anyServes
@@ -250,12 +257,11 @@ func (f *finder) backends() {
 				f.all[unserved].Do = t.Do
 				f.all[unserved].Outage = f.all[unserved].Outage && !p.allInMaintenance()
 			}
-			f.all, reported = append(f.all, t), reported+1
+			add(t)
 		}
-		if len(p.full) > 0 && reported < maxPools {
+		if len(p.full) > 0 {
 			what := fmt.Sprintf("%s of pool %s has too many connections: it keeps its sessions, but turns new clients away.", p.full[0], p.name)
-			t := Trouble{ID: "backend-full", Bad: true, Pool: p.name, What: what, Do: "end idle sessions on that server, or raise its max_connections"}
-			f.all, reported = append(f.all, t), reported+1
+			add(Trouble{ID: "backend-full", Bad: true, Pool: p.name, What: what, Do: "end idle sessions on that server, or raise its max_connections"})
 		}
 		if failing := p.failing(); len(failing) > 0 && len(notes) < maxPools {
 			what := fmt.Sprintf("%s of pool %s %s requests fail.", names(failing), p.name, phrase.Either(len(failing) == 1, "is up, but most of its", "are up, but most of their"))

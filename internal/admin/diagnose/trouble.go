@@ -44,7 +44,9 @@ const (
 )
 
 // Of returns all problems, the worst first. If there is none, all is well.
-func Of(c status.Cluster) []Trouble {
+func Of(c status.Cluster) []Trouble { return find(c).all }
+
+func find(c status.Cluster) *finder {
 	f := &finder{c: c, all: []Trouble{}}
 	f.clients()
 	f.otherSites()
@@ -80,7 +82,7 @@ func Of(c status.Cluster) []Trouble {
 		}
 	}
 	slices.SortStableFunc(f.all, func(a, b Trouble) int { return cmp.Compare(rank(b), rank(a)) })
-	return f.all
+	return f
 }
 
 func rank(t Trouble) int {
@@ -96,6 +98,8 @@ func Shown(c status.Cluster) []Trouble { return append(append([]Trouble{}, Expos
 type finder struct {
 	c   status.Cluster
 	all []Trouble
+
+	omitted []Trouble // those of pools and frontends beyond maxPools
 }
 
 // add reports a trouble of the cluster.
