@@ -10,10 +10,6 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// maxRuleFields bounds the header lines that a rule sets, adds and removes. The bound applies to requests and responses
-// separately. For responses, the frontend's own header lines count too.
-const maxRuleFields = http1.MaxSetFields
-
 // ruleset has a frontend's rules in the form that requests need. Only its counters change.
 type ruleset struct {
 	table   *route.Table
