@@ -183,8 +183,7 @@ func failedChecks(pools []status.Pool) (all []rollout.FailedCheck) {
 
 // isWeightless says whether a pool has backends that are up, but only such with the weight 0.
 func isWeightless(p status.Pool) bool {
-	up := slices.DeleteFunc(slices.Clone(p.Backends), func(b status.Backend) bool { return b.State != status.BackendUp })
-	return len(up) > 0 && !slices.ContainsFunc(up, func(b status.Backend) bool { return b.Weight > 0 })
+	return p.Up() == 0 && slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.State == status.BackendUp })
 }
 
 // hasReports says whether the keeper and the proxy have both reported. Just after a start the status is young, but empty.
