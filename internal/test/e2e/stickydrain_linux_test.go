@@ -47,7 +47,7 @@ func (p stickyPair) untilGets(lb, clients, shown string) {
 	})
 }
 
-func (p stickyPair) tell(lb, line string) {
+func (p stickyPair) toSocket(lb, line string) {
 	p.t.Helper()
 	if answer := p.runtimeCommand(lb, line); answer != "" {
 		p.t.Fatalf("%s: %s", line, answer)
@@ -69,7 +69,7 @@ func TestHAProxysDrainAndWeightZeroKeepStickyClients(t *testing.T) {
 		if args, own := strings.CutPrefix(step.command, "tandem "); own {
 			t.Log(p.site.run("lb1", strings.Fields(args)...))
 		} else {
-			p.tell("lb1", step.command)
+			p.toSocket("lb1", step.command)
 		}
 		for _, lb := range balancers {
 			p.untilGets(lb, step.clients, step.shown)
@@ -84,12 +84,12 @@ func TestThisVersionAndTheReleasedOneAreAPairForWeightZero(t *testing.T) {
 	p := newStickyPair(s)
 	for _, order := range [][]string{{"lb1", "lb2"}, {"lb2", "lb1"}} {
 		for _, lb := range order {
-			p.tell(lb, "set weight web/a 0")
+			p.toSocket(lb, "set weight web/a 0")
 		}
 		p.untilGets("lb1", "no", "UP 0")
 		p.untilGets("lb2", "sticky", "UP 0")
 		for _, lb := range order {
-			p.tell(lb, "set weight web/a 100")
+			p.toSocket(lb, "set weight web/a 100")
 		}
 		p.untilGets("lb1", "all", "UP 100")
 		p.untilGets("lb2", "all", "UP 100")
