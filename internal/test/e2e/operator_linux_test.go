@@ -439,7 +439,7 @@ var needsABalancer = []string{
 }
 
 // forBalancer returns the command lines in the documents that need a balancer, each once, in their
-// order. The migration guide and the lab have their own tests.
+// order. The migration guide, the lab and the script that deploys to each $host have their own tests.
 func forBalancer(t *testing.T) (all [][]string) {
 	t.Helper()
 	files, err := doctest.Files("../../..")
@@ -457,6 +457,9 @@ func forBalancer(t *testing.T) (all [][]string) {
 		}
 		for _, b := range d.Blocks {
 			for _, line := range b.Lines {
+				if strings.Contains(line, "$host") {
+					continue
+				}
 				for _, w := range doctest.Words(line) {
 					if w[0] != "tandem" || len(w) < 2 || !slices.Contains(needsABalancer, w[1]) || slices.Contains(w, "--follow") || seen[strings.Join(w, " ")] {
 						continue
