@@ -41,6 +41,7 @@ func (w *Wait) Pending(c status.Cluster, now time.Time) (missing []string, err e
 	if w.reached == nil {
 		w.reached = map[waitKey]sighting{}
 	}
+	names := c.Names()
 	for _, v := range c.Nodes {
 		switch {
 		case v.Member == status.MemberLeft:
@@ -54,7 +55,7 @@ func (w *Wait) Pending(c status.Cluster, now time.Time) (missing []string, err e
 					return nil, ErrNotCounted
 				}
 				if why := w.pendingAt(v, d, now); why != "" {
-					name := strings.TrimPrefix(cmp.Or(d.Backend, d.Pool), status.StaticPrefix)
+					name := cmp.Or(names.Of(d.Pool, d.Backend), d.Pool)
 					missing = append(missing, fmt.Sprintf("on %s, %s %s", v.Node, name, why))
 				}
 			}

@@ -91,3 +91,11 @@ func TestADrainOfConnectionsThatNobodyCountsIsNotAwaited(t *testing.T) {
 		}
 	}
 }
+
+func TestAWaitCallsABackendByItsName(t *testing.T) {
+	w := Wait{State: "drain", Commands: []Done{{Pool: "web", Backend: "a"}}}
+	missing, err := w.Pending(pairWith(status.Backend{Name: "shop1", State: status.BackendUp}), time.Now())
+	if err != nil || len(missing) != 2 || missing[0] != "on lb1, shop1 does not drain" {
+		t.Errorf("%q, %v", missing, err)
+	}
+}

@@ -98,6 +98,12 @@ func (r *reconciler) recordOutages(now time.Time) {
 		s := status.Status{At: now}
 		addProxy(&s, r.observed.snapshot().proxy, nil)
 		r.observed.outcomes.AddTo(&s)
+		nameOf := r.backendNames()
+		for _, pool := range s.Pools {
+			for i, b := range pool.Backends {
+				pool.Backends[i].Name = nameOf(pool.Name, b.ID)
+			}
+		}
 		troubles = diagnose.Unserved(diagnose.Alone(&s))
 	}
 	r.recordClients(r.observed.outages.update(troubles, r.observed.outcomes.TakeFailures(now), now))

@@ -21,7 +21,7 @@ import (
 
 // The apps on web1 for these outages. The last digits of a port are the status that it responds with; 3000 never does.
 const (
-	goodApp, brokenApp, deadBehindNginx = `"192.168.42.21:3200"`, `"192.168.42.21:3500"`, `"192.168.42.21:3502"`
+	goodApp, brokenApp, deadBehindNginx = `"192.168.42.21:3200"`, `"192.168.42.21:3500 name=faulty"`, `"192.168.42.21:3502"`
 	stuckApp                            = `"192.168.42.21:3000"`
 )
 
@@ -32,7 +32,7 @@ var outages = []struct {
 	alert                string // the labels of ALERTS; "": no clients fail
 }{
 	{"nginx", "", "backends = [" + deadBehindNginx + "]", `Pool nginx did not serve .* 5xx status`, `pool="nginx"`},
-	{"half", "", "backends = [" + goodApp + "," + brokenApp + "]", `Pool half did not serve .* 192.168.42.21:3500 stands out`, `pool="half"`},
+	{"half", "", "backends = [" + goodApp + "," + brokenApp + "]", `Pool half did not serve .* faulty stands out`, `pool="half"`},
 	{"queue", "", "maxconn = 1\nqueue = 1\nbackends = [" + stuckApp + "]", `Pool queue did not serve .* queue was full`, `pool="queue"`},
 	{"slow", "", "backends = [" + stuckApp + "]", `Pool slow did not serve .* gave up waiting.* set the pool's maxconn`, `pool="slow"`},
 	{"hung", "", "backends = [" + goodApp + "," + stuckApp + "]", `Pool hung did not serve .* 192.168.42.21:3000 stands out`, `pool="hung"`},
@@ -77,7 +77,7 @@ func TestTheCommonOutagesAreReportedEverywhere(t *testing.T) {
 		}
 		s.untilSays(lb, "top", "Pool nginx did not serve", "0 of 1 up", "The track service fails on lb1 and lb2")
 		s.untilSays(lb, "why", "Pool nginx did not serve")
-		s.untilSays(lb, "why half", "192.168.42.21:3500 in pool half is up, but fails its clients")
+		s.untilSays(lb, "why half", "faulty (192.168.42.21:3500) in pool half is up, but fails its clients")
 		s.untilSays(lb, "why crashed", "Its agent does not announce it")
 		s.untilSays(lb, "why panic", "is down, but gets requests")
 		s.untilSays(lb, "timeline", "pool nginx: failing", "frontend full: failing")
