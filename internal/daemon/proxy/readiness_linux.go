@@ -39,7 +39,7 @@ func keeperState(s *ipc.ProxyState) *ipc.ProxyState {
 	for _, pool := range s.Pools {
 		var live, busy bool
 		for _, b := range pool.Backends {
-			inUse := b.Weight > 0 && (pool.Present == "" || b.ID == pool.Present)
+			inUse := pool.Present == "" || b.ID == pool.Present
 			if b.Busy {
 				out.Busy++
 				busy = busy || inUse

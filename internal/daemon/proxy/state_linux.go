@@ -45,13 +45,11 @@ func (p *Process) state(s lbcore.Snapshot) *ipc.ProxyState {
 			continue
 		}
 		for b := range p.backendsOf(pool.Name) {
-			switch {
-			case b.StickyOnly: // it is not expected to take new clients, and neither is one that drains or is in maintenance
-			case b.State == lbcore.StateUp:
+			if b.State == lbcore.StateUp || b.State == lbcore.StateDown { // the others are not expected to take requests
+				out.Total++
+			}
+			if b.State == lbcore.StateUp {
 				out.Up++
-				out.Total++
-			case b.State == lbcore.StateDown:
-				out.Total++
 			}
 			backends = append(backends, backendState(b))
 		}
