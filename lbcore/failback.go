@@ -140,7 +140,8 @@ func (p *Pool) presentTiers(t tiers) tiers {
 		}
 		p.proxy.log.Warn("another backend gets all connections", append(attrs, "before", was.id)...)
 	}
-	t = tiers{unchecked: t.unchecked}
+	// A sticky cookie, too, leads only to the selected backend.
+	t = tiers{unchecked: t.unchecked, stickOnly: slices.DeleteFunc(t.stickOnly, func(b *Backend) bool { return b.id != p.present.id })}
 	for _, b := range p.backends {
 		if b.id == p.present.id && b.available() && !b.stickOnly.Load() {
 			t.avail, t.onBackups = []*Backend{b}, b.backup.Load()

@@ -35,3 +35,16 @@ func TestRequestsWaitForTheLastBackendBesideOneThatIsStickyOnly(t *testing.T) {
 		t.Error("requests do not wait for the app that restarts")
 	}
 }
+
+func TestTheOnlyServerOfAPoolKeepsItsStickyClientsOnceItIsStickyOnly(t *testing.T) {
+	set := namedBackends(t, 1)
+	l := newTestbed(t, set, stickiness(sharedSecret), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		p.CloseOnDown, p.Failback = true, lbcore.FailbackNever
+	})
+	_, cookie := l.browse("")
+	set[0].StickyOnly = true
+	must(t, l.Pool("web").Set(set))
+	if who, _ := l.browse(cookie); who != set[0].ID {
+		t.Errorf("a client of %s gets %q", set[0].ID, who)
+	}
+}
