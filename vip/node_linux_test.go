@@ -246,3 +246,21 @@ func (h *kernelHost) IgnoreAnnouncements() error {
 		return err
 	})
 }
+
+// The kernel leaves an error on a packet socket when its interface goes down. The wire does not run here, so no read
+// clears that error.
+func TestAnInterfaceThatIsUpAgainIsNotReportedAsDown(t *testing.T) {
+	t.Parallel()
+	h := kernelHosts(t, 1)[0]
+	wire, err := h.OpenWire()
+	check(t, err)
+	defer wire.Close()
+	check(t, h.Do(func() error { return errors.Join(netlink.LinkSetDown(h.device()), netlink.LinkSetUp(h.device())) }))
+	if err := wire.Announce(t.Context(), viptest.VIP4); errors.Is(err, unix.ENETDOWN) {
+		t.Errorf("up again: %v", err)
+	}
+	check(t, h.Do(func() error { return netlink.LinkSetDown(h.device()) }))
+	if err := wire.Announce(t.Context(), viptest.VIP4); !errors.Is(err, unix.ENETDOWN) {
+		t.Errorf("down: %v; want ENETDOWN", err)
+	}
+}

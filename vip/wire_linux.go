@@ -337,11 +337,16 @@ func networkOrder(etherType uint16) uint16 {
 // the interface on which the socket was opened.
 func (s *frameSocket) send(frame []byte) error {
 	var errno syscall.Errno
-	waits := false
+	waits, retried := false, false
 	err := s.raw.Write(func(fd uintptr) bool {
 		for {
 			_, _, errno = unix.RawSyscall6(unix.SYS_SENDTO, fd, uintptr(unsafe.Pointer(&frame[0])), uintptr(len(frame)), unix.MSG_DONTWAIT, 0, 0)
 			if errno == unix.EINTR {
+				continue
+			}
+			// The first call after the interface was down returns ENETDOWN, even if the interface is up again.
+			if errno == unix.ENETDOWN && !retried {
+				retried = true
 				continue
 			}
 			if errno == unix.EAGAIN && !waits {
