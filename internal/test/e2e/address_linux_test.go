@@ -240,6 +240,7 @@ func TestAnIPv6VIPIsAddedByARollingRestart(t *testing.T) {
 			s.startLB(lb)
 			s.untilFit(lb)
 		}
+		s.untilLinked(other(active))
 		active = s.move(other(active))
 	})
 	addrs, err := s.hosts[active].Addrs()
