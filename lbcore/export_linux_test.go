@@ -9,6 +9,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/tandem-lb/tandem/lbcore/internal/budget"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 	"golang.org/x/sys/unix"
 )
@@ -40,6 +41,14 @@ func Settle(p *Proxy) {
 // PausedAccepting reports whether a loop waits before it tries to accept again.
 func PausedAccepting(p *Proxy) bool {
 	return anyLoop(p, func(w *worker) bool { return w.pause.Active() })
+}
+
+// PauseForMemory makes new connections wait, as while the proxy closes others for lack of memory. The proxy must have
+// no budget.
+func PauseForMemory(p *Proxy) (end func()) {
+	g := &p.engine.memory
+	g.paused.Store(true)
+	return func() { g.apply(assumedBudget, 0, budget.Plan{}) }
 }
 
 // HoldsLogLines reports whether a loop has lines of the access log that it has not passed on.

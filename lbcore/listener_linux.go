@@ -203,6 +203,18 @@ func (w *worker) resumeAccepting() {
 	}
 }
 
+// acceptWaiting ends a pause at once, and accepts a batch of the connections that wait at each listener. On a busy loop,
+// the pause's timer and then the listener's event would each take seconds to get their turn.
+func (w *worker) acceptWaiting() {
+	w.Wheel.Stop(&w.pause)
+	w.resumeAccepting()
+	for _, l := range w.listeners {
+		if w.mayAccept(l) {
+			l.acceptSome()
+		}
+	}
+}
+
 // setAccepting implements Proxy.StopAccepting and StartAccepting on one loop.
 func (w *worker) setAccepting(on bool) {
 	w.stopped = !on
@@ -212,13 +224,15 @@ func (w *worker) setAccepting(on bool) {
 // listen pauses or resumes all listeners, depending on the worker's state.
 func (w *worker) listen() {
 	for _, l := range w.listeners {
-		if w.full || w.stopped || l.full {
-			w.Pause(l.token)
-		} else {
+		if w.mayAccept(l) {
 			w.Resume(l.token, loop.Level)
+		} else {
+			w.Pause(l.token)
 		}
 	}
 }
+
+func (w *worker) mayAccept(l *listener) bool { return !w.full && !w.stopped && !l.full }
 
 // Expired implements loop.Expirer: the pause of accepting is over.
 func (w *worker) Expired() { w.resumeAccepting() }

@@ -186,13 +186,13 @@ func (g *governor) plan() (b budget.Budget, used int64, p budget.Plan) {
 func (g *governor) apply(b budget.Budget, used int64, plan budget.Plan) {
 	g.low.Store(b.Low(used))
 	g.refusing.Store(plan.Refuse)
-	g.paused.Store(plan.Pause)
+	paused := g.paused.Swap(plan.Pause) || plan.Pause
 	if len(plan.Shed) > 0 {
 		g.shed += g.sweep.shed(plan.Shed)
 		g.sweep.kernel, g.sweepAt = 0, time.Time{}
-		// Resume accepting after closing connections. Otherwise, if every plan asked for a pause, no new client would
-		// ever get in.
-		g.paused.Store(false)
+	}
+	if paused {
+		g.resume()
 	}
 	was, is := g.e.memorySnapshot(), MemorySnapshot{Budget: int64(b), Used: used, Low: time.Since(g.lowAt) < lowReported, Shed: g.shed}
 	is.Refused = g.refused.Load()
@@ -202,6 +202,15 @@ func (g *governor) apply(b budget.Budget, used int64, plan budget.Plan) {
 		g.log.Warn("memory is low; reading less ahead, and closing stalled connections or refusing new ones if that is not enough", "used", used, "budget", is.Budget)
 	case was.Low && !is.Low:
 		g.log.Info("memory is no longer low", "used", used, "budget", is.Budget, "closed_since_start", is.Shed, "refused_since_start", is.Refused)
+	}
+}
+
+// resume ends the pause of accepting, and waits until the loops have accepted some of the clients that came meanwhile.
+// Otherwise the next pause could begin first, and while memory stays short no new client would ever get in.
+func (g *governor) resume() {
+	g.paused.Store(false)
+	for _, w := range g.e.workers {
+		w.call(w.acceptWaiting)
 	}
 }
 

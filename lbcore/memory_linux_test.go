@@ -114,6 +114,26 @@ func TestABudgetThatIsTooSmallStillServes(t *testing.T) {
 	}
 }
 
+// The loops' clock stands still, so no timer ends a pause. That is nearly so on a proxy that is short of processor time.
+func TestClientsGetInBetweenTwoPausesForMemory(t *testing.T) {
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
+	end := lbcore.PauseForMemory(l.Proxy)
+	for range 3 {
+		c := l.dial()
+		c.send(get)
+		testenv.Until(t, "the client waits", func() bool { return lbcore.PausedAccepting(l.Proxy) })
+		before := l.counters().Accepted
+		end()
+		end = lbcore.PauseForMemory(l.Proxy)
+		if n := l.counters().Accepted - before; n != 1 {
+			t.Fatalf("%d clients were accepted between the pauses, want 1", n)
+		}
+		if resp, body := c.response(t, "GET"); resp.StatusCode != 200 || body != "s1" {
+			t.Errorf("status %d, body %q", resp.StatusCode, body)
+		}
+	}
+}
+
 // The core knows nothing of a request whose head is incomplete, so only quic-go holds its memory.
 func TestIncompleteHTTP3HeadsAreShed(t *testing.T) {
 	var at string
