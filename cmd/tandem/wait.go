@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/tools/shortname"
 )
@@ -128,10 +129,8 @@ func (w *waiter) until(ctx context.Context, pending func() (missing []string, er
 			fmt.Fprintln(w.progress, "waiting:", text)
 			told = time.Now()
 		}
-		select {
-		case <-ctx.Done():
+		if !chans.Sleep(ctx, waitPoll) {
 			return ctx.Err()
-		case <-time.After(waitPoll):
 		}
 	}
 }

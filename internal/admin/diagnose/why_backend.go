@@ -33,7 +33,7 @@ func (s backendView) id() string { return s.pool + "/" + s.b.ID }
 
 // names returns all names that an operator may use for a backend.
 func (s backendView) names() []string {
-	short := strings.TrimPrefix(s.b.ID, status.StaticPrefix)
+	short := status.ShortID(s.b.ID)
 	names := []string{s.b.ID, short, s.b.Endpoint(), s.pool + "/" + short, s.pool + "/" + s.b.Endpoint()}
 	if s.b.Name != "" {
 		names = append(names, s.b.Name, s.pool+"/"+s.b.Name)

@@ -109,7 +109,7 @@ func ResolveBackend(ctx context.Context, c *api.Client, typed string) (string, e
 			if b.Socket != "" && strings.HasSuffix(typed, b.Socket) {
 				return typed, nil
 			}
-			name, addr := strings.TrimPrefix(b.ID, "static "), b.Addr.String()
+			name, addr := status.ShortID(b.ID), b.Addr.String()
 			if typed == name { // it may contain a slash itself
 				return typed, nil
 			}
