@@ -27,7 +27,7 @@ func TestAcquireChoosesTheBackendOfAClientsConnections(t *testing.T) {
 	}
 }
 
-func TestADrainMovesNoClientOfAnotherBackendOnTheSameHost(t *testing.T) {
+func TestADrainOrTheWeightZeroMovesNoClientOfAnotherBackendOnTheSameHost(t *testing.T) {
 	var backends []lbcore.BackendConfig
 	for i := range 8 {
 		at := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, byte(1 + i/4)}), uint16(1+i))
@@ -45,11 +45,13 @@ func TestADrainMovesNoClientOfAnotherBackendOnTheSameHost(t *testing.T) {
 		return ids
 	}
 	before := owners()
-	backends[0].Drain = true
-	must(t, pool.Set(backends))
-	for i, id := range owners() {
-		if moved := id != before[i]; moved != (before[i] == backends[0].ID) {
-			t.Errorf("client %d was with %s, and is with %s", i, before[i], id)
+	for _, weightZero := range []bool{false, true} {
+		backends[0].Drain, backends[0].StickyOnly = !weightZero, weightZero
+		must(t, pool.Set(backends))
+		for i, id := range owners() {
+			if moved := id != before[i]; moved != (before[i] == backends[0].ID) {
+				t.Errorf("weight 0: %v: client %d was with %s, and is with %s", weightZero, i, before[i], id)
+			}
 		}
 	}
 }

@@ -165,6 +165,6 @@ func (t *tiers) outOf(all []*Backend) []*Backend {
 		serves[b] = true
 	}
 	return slices.DeleteFunc(slices.Clone(all), func(b *Backend) bool {
-		return serves[b] || b.stickOnly.Load() || b.backup.Load() != t.onBackups
+		return serves[b] || b.backup.Load() != t.onBackups
 	})
 }
