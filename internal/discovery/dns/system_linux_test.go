@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/miekg/dns"
 
@@ -116,6 +117,20 @@ func TestNamesResolveAsWithLibc(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// libc would give up, but a pool without backends serves nobody.
+func TestAnAnswerCountsThoughItComesAfterTheSystemsTimeout(t *testing.T) {
+	if !ownSystem(t, "nameserver 127.0.0.53\noptions timeout:1\n") {
+		return
+	}
+	serverAt(t, "127.0.0.53:53", func(w dns.ResponseWriter, q *dns.Msg) {
+		time.Sleep(1300 * time.Millisecond) // the slowness under test
+		w.WriteMsg(from(q, "app.test. A 10.0.0.1"))
+	})
+	if got := outcome(Resolver{}.once(t.Context(), "app.test")); got != "10.0.0.1" {
+		t.Error(got)
 	}
 }
 
