@@ -132,7 +132,7 @@ func (iw *idleWatch) Expired() {
 // be examined again even without an event, because the client has not yet acknowledged everything.
 func (s *idleState) examine(c *client, changes []IdleChange) (_ []IdleChange, again bool) {
 	fd, change := int(c.fd), IdleChange{}
-	if c.awaitsRequest() {
+	if c.awaitsRequest() && c.confirmResponses() {
 		if !s.hasFirst {
 			s.first, s.hasFirst = loop.FirstSequenceNumber(fd)
 		}
@@ -162,4 +162,19 @@ func (c *client) awaitsRequest() bool {
 		return len(h.streams) == 0 && len(h.in) == 0 && !h.conn.Unfinished() && !h.pending()
 	}
 	return c.phase == phaseHead && c.x == nil
+}
+
+// confirmResponses reports whether an HTTP/2 client has read all its responses, and asks the client if that is not known.
+// A TCP relay may still hold a response's end. After a reset, the relay would drop it at the client's next WINDOW_UPDATE.
+// An HTTP/1 client sends nothing while it reads, so its relay delivers the rest.
+func (c *client) confirmResponses() bool {
+	h := c.via.h2
+	if h == nil {
+		return true
+	}
+	confirmed := h.conn.ConfirmSent()
+	if h.pending() {
+		h.wake(nil, false)
+	}
+	return confirmed
 }

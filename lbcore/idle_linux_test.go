@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/net/http2"
+
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 )
@@ -148,6 +150,33 @@ func TestHTTP2IsIdleOnlyWithoutAnyStream(t *testing.T) {
 		must(t, err)
 	}
 	b.next(true)
+}
+
+// The client's kernel acknowledges the body, as a TCP relay would, long before the client reads it.
+func TestHTTP2IsIdleOnlyWhenTheClientHasReadItsResponses(t *testing.T) {
+	b := newIdleBed(t, withHTTP2)
+	f := b.dialFrames()
+	for _, stream := range []uint32{1, 3} {
+		f.head(stream, true, ":method", "GET", ":scheme", "http", ":authority", "x", ":path", "/", "user-agent", "Mozilla/5.0")
+		f.send()
+		(<-b.backend).send("HTTP/1.1 200 OK\r\nContent-Length: 4\r\nConnection: close\r\n\r\nbody")
+		_, err := f.ended()
+		must(t, err)
+		pings := make(chan [8]byte, 1)
+		go func() {
+			for frame, err := f.ReadFrame(); err == nil; frame, err = f.ReadFrame() {
+				if ping, ok := frame.(*http2.PingFrame); ok {
+					pings <- ping.Data
+					return
+				}
+			}
+		}()
+		testenv.Until(t, "the client is asked", func() bool { b.wantNoneIdle(); return len(pings) > 0 })
+		b.wantNoneIdle()
+		must(t, f.WritePing(true, <-pings))
+		f.send()
+		b.next(true)
+	}
 }
 
 func TestATLSConnectionIsIdleAfterItsResponse(t *testing.T) {

@@ -111,6 +111,9 @@ type Conn struct {
 	fill  int  // streams stop writing once Out has this many bytes; see Pace
 	turns uint // how many streams Writable has returned; see fairTurns
 
+	pinged    uint64 // Sent at the last PING of ConfirmSent
+	confirmed uint64 // Sent at the last such PING that the peer has answered
+
 	preface        int  // bytes of the client's preface that have come
 	gotSettings    bool // the peer's SETTINGS have come
 	messageEnded   bool // see MessageEnded
@@ -350,10 +353,26 @@ func (c *Conn) ping(f *http2.PingFrame) *Error {
 		if c.shuttingDown && f.Data == shutdownPing {
 			c.GoAway()
 		}
+		if c.confirmed < c.pinged && binary.BigEndian.Uint64(f.Data[:]) == c.pinged {
+			c.confirmed = c.pinged
+			return nil
+		}
 		return c.spend()
 	}
 	_ = c.fr.WritePing(true, f.Data)
 	return c.spend()
+}
+
+// ConfirmSent reports whether the peer is known to have read all bodies that were sent. If it is not, ConfirmSent asks
+// the peer with a PING, once. TCP's acknowledgements do not prove this, since they may come from a relay on the way.
+func (c *Conn) ConfirmSent() bool {
+	if c.pinged < c.Sent {
+		c.pinged = c.Sent
+		var data [8]byte
+		binary.BigEndian.PutUint64(data[:], c.pinged)
+		_ = c.fr.WritePing(false, data)
+	}
+	return c.confirmed == c.Sent
 }
 
 // fail ends the connection.
