@@ -22,7 +22,10 @@ import (
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 )
 
-const portsPage = "../../../docs/reference/ports.md"
+const (
+	portsPage   = "../../../docs/reference/ports.md"
+	socketsPage = "../../../.github/SOCKETS.md"
+)
 
 // startWithAllSockets starts a pair with both keys and every kind of socket, and an agent. It returns the active.
 func startWithAllSockets(s *site) (active string) {
@@ -113,30 +116,56 @@ func openSockets(s *site, host string) (names []string) {
 
 var backquoted = regexp.MustCompile("`([^`]+)`")
 
-// documentedSockets returns the sockets in the document's first table, of a balancer and of an agent.
-func documentedSockets(t *testing.T) (balancer, agent []string) {
-	page, err := os.ReadFile(portsPage)
+// rowsUnder returns the cells of each table row in a section of a page.
+func rowsUnder(t *testing.T, file, heading string) (rows [][]string) {
+	t.Helper()
+	page, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(page), "## Open sockets")
+	_, section, _ := strings.Cut(string(page), "## "+heading)
 	section, _, _ = strings.Cut(section, "\n## ")
 	for line := range strings.Lines(section) {
 		if cells := strings.Split(line, "|"); len(cells) > 2 {
-			sockets, _, _ := strings.Cut(cells[1], "with")
-			for _, m := range backquoted.FindAllStringSubmatch(sockets, -1) {
-				if strings.Contains(cells[2], "agent") {
-					agent = append(agent, m[1])
-				}
-				if strings.TrimSpace(cells[2]) != "agent" {
-					balancer = append(balancer, m[1])
-				}
+			rows = append(rows, cells[1:])
+		}
+	}
+	if len(rows) == 0 {
+		t.Fatalf("%s has no table under %q", file, heading)
+	}
+	return rows
+}
+
+// documentedSockets returns the sockets in the first table of socketsPage, of a balancer and of an agent.
+func documentedSockets(t *testing.T) (balancer, agent []string) {
+	for _, cells := range rowsUnder(t, socketsPage, "Open sockets") {
+		sockets, _, _ := strings.Cut(cells[0], "with")
+		for _, m := range backquoted.FindAllStringSubmatch(sockets, -1) {
+			if strings.Contains(cells[1], "agent") {
+				agent = append(agent, m[1])
+			}
+			if strings.TrimSpace(cells[1]) != "agent" {
+				balancer = append(balancer, m[1])
 			}
 		}
 	}
 	slices.Sort(balancer)
 	slices.Sort(agent)
 	return slices.Compact(balancer), agent
+}
+
+func TestTheManualListsEveryPortToOpen(t *testing.T) {
+	rows := rowsUnder(t, portsPage, "Ports to open")
+	public := regexp.MustCompile(`^(TCP|UDP) (\d+|frontend)$`)
+	balancer, agent := documentedSockets(t)
+	for _, socket := range slices.Concat(balancer, agent) {
+		m := public.FindStringSubmatch(socket)
+		if m != nil && !slices.ContainsFunc(rows, func(cells []string) bool {
+			return strings.Contains(cells[0], m[1]) && strings.Contains(cells[0], m[2])
+		}) {
+			t.Errorf("%s lacks %s", portsPage, socket)
+		}
+	}
 }
 
 func TestTheDocumentListsEveryOpenSocket(t *testing.T) {
