@@ -1,5 +1,5 @@
 #!/bin/sh
-# Starts the teaching lab of docs/about/lab.md, in place of the site of ../up.sh if that runs.
+# Starts the teaching lab of README.md, in place of the site of ../up.sh if that runs.
 # It needs Go, curl, and Docker with Compose on Linux. LAB_BASE names another image of Debian 12 to build on.
 set -eu
 cd "$(dirname "$0")"

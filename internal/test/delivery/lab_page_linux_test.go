@@ -16,7 +16,7 @@ import (
 func TestTheDockerLabIsWordForWord(t *testing.T) {
 	testenv.ForFullCI(t)
 	asked(t)
-	page, err := doctest.Read("../../../docs/about/lab.md")
+	page, err := doctest.Read("../../../deploy/docker/lab/README.md")
 	if err != nil {
 		t.Fatal(err)
 	}

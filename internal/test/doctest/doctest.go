@@ -59,11 +59,11 @@ type Document struct {
 	Headings []string // without the marks
 }
 
-// Files returns the paths of the repository's documents: README.md and everything in docs and .github. It is an
-// error if there are none.
+// Files returns the paths of the repository's documents: README.md, CHANGELOG.md, the teaching lab's course, and
+// everything in docs and .github. It is an error if there are none.
 func Files(root string) ([]string, error) {
 	var files []string
-	for _, pattern := range []string{"README.md", "CHANGELOG.md", "docs/*.md", "docs/*/*.md", ".github/*.md"} {
+	for _, pattern := range []string{"README.md", "CHANGELOG.md", "docs/*.md", "docs/*/*.md", ".github/*.md", "deploy/docker/lab/README.md"} {
 		found, err := filepath.Glob(filepath.Join(root, pattern))
 		if err != nil {
 			return nil, err

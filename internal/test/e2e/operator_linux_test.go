@@ -452,7 +452,7 @@ func forBalancer(t *testing.T) (all [][]string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if filepath.Base(f) == "migrate.md" || filepath.Base(f) == "lab.md" {
+		if filepath.Base(f) == "migrate.md" || strings.HasSuffix(f, "/deploy/docker/lab/README.md") {
 			continue
 		}
 		for _, b := range d.Blocks {
