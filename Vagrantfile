@@ -14,6 +14,10 @@
 # TANDEM_BOX may be the name, the file or the URL of a box of Debian or Ubuntu.
 # Without KVM libvirt emulates the processors, which is slow, but works.
 #
+# To install a new build, run 'go run ./deploy/release' and 'vagrant provision'. libvirt
+# on arm64 also needs the package qemu-efi-aarch64. Apple silicon needs at least Vagrant
+# 2.4 and VirtualBox 7.1.
+#
 # docs/reference/known-limits.md says what is tested. With VirtualBox the machines share
 # an internal network: its host-only networks do not allow 192.168.42.0/24 by
 # default, so your own machine is not in it and looks through vagrant ssh.

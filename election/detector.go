@@ -45,6 +45,15 @@ type detector struct {
 //
 // The rule applies only if the kernel has answered before, and a neighbour can confirm that this node receives
 // (rule E5).
+//
+// The silence of the active's kernel proves nothing if that kernel has recently answered late, if a fabric answers for
+// it, if the backup has used up its ARP budget or has asked four times in the last second, or if the balancers have
+// heard no other host on a common segment for a minute. If the backup's frames do not reach the active, the active's
+// kernel seems silent, and an overloaded active may be replaced needlessly.
+//
+// A starved backup needs more than 5 s if it runs for only about a millisecond at a time, and either stands still for
+// more than 300 ms or loses the frames that arrive meanwhile. It may never claim while it keeps standing still for a
+// second and runs for less than 0.1 s in between, or while a second backup is starved.
 
 // hostWatch tracks whether the kernel of the peer's host answers ARP or NDP requests.
 type hostWatch struct {

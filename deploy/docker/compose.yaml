@@ -10,6 +10,17 @@
 #
 # Apps have no fixed addresses or names: they join by themselves, through the
 # VIP, and leave by themselves.
+#
+# If you adapt this file:
+# - Set stop_grace_period 15 s above drain_time, or Docker kills a draining balancer.
+# - Add :ro to the mount of this folder unless you mount files below it. Otherwise root in a
+#   balancer can change the scripts here.
+# - Give apps only the gossip key. For an app that is not root, give the key file mode 640 and a
+#   group that is listed in group_add.
+# - If you cannot add an agent to an image, use labels or sidecar.yaml.
+# - Dockerfile.build builds the image without Go on the host.
+# - If Docker has created the folders keys and run, as it does without up.sh, only root can remove
+#   them.
 services:
   lb1: &balancer
     image: ${TANDEM_IMAGE:-tandem}

@@ -6,6 +6,8 @@ services:
     command: ["lb", "--config", "/etc/tandem/tandem.toml"]
     # The VIP goes on the host's own interface, and the balancer has the host's name.
     network_mode: host
+    # On a busy host, add SYS_NICE, so that adverts are sent at real-time priority. Some kernels also need
+    # cpu_rt_runtime for that. If the priority is refused, the log says so at the start.
     cap_add: ["NET_ADMIN"]
     read_only: true
     tmpfs: ["/run"]

@@ -77,6 +77,10 @@ func (names IdentityHeaders) IsGuardRule(r *Rule) bool { return r.refuses() && n
 
 // IsGuardFilter reports whether f is a guard against forgery: it refuses only the clients that send one of the headers
 // in names themselves. names must come from [SiteWideHeadersOf].
+//
+// A guard has no condition but one of those headers, and denies 0.0.0.0/0. The sign-in's own filter may have no
+// condition but not_path and not_path_prefix. Only then is it certain that the filter would otherwise lock every user
+// out.
 func (names IdentityHeaders) IsGuardFilter(f *Filter) bool {
 	everywhere := len(f.Pools) == 0 && slices.Contains(f.Deny, netip.PrefixFrom(netip.IPv4Unspecified(), 0))
 	return everywhere && names.DeniesForPresence(f) && names.fitEveryUser(&f.Rule)

@@ -11,6 +11,11 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
+// Differences from HAProxy's counters: a client that is refused for its address counts in both dreq and dcon. A refused
+// request tries the other servers before each pause, so wredis rises where HAProxy may count wretr. A pool's lbtot, bytes,
+// eresp, connect and reuse are sums over its present servers, and fall when a server leaves. Servers beyond the first 1000
+// have only haproxy_server_status. The figures lag by up to a second.
+
 // columns are HAProxy's columns in its order (management guide, section 9.1). Tools find them by name or by position.
 var columns = strings.Split("pxname,svname,qcur,qmax,scur,smax,slim,stot,bin,bout,dreq,dresp,ereq,econ,eresp,wretr,wredis,status,weight,act,bck,"+
 	"chkfail,chkdown,lastchg,downtime,qlimit,pid,iid,sid,throttle,lbtot,tracked,type,rate,rate_lim,rate_max,check_status,check_code,"+

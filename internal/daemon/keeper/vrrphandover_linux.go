@@ -13,6 +13,10 @@ import (
 )
 
 // vrrpHandover tracks an operator's command to move the VIPs between Tandem and its VRRP partner, such as keepalived.
+//
+// After a handover from keepalived, the balancers advertise priority 254, so that keepalived does not preempt. A
+// handover to keepalived fails if keepalived's priority is lower than before, since HAProxy may be down; --force
+// overrides that.
 type vrrpHandover struct {
 	id      uint64
 	pending int // number of virtual routers that have not finished; 0 if no handover is in progress

@@ -65,6 +65,25 @@
 // their connection. ICMP errors other than "too big" go to the new owner, which ignores them. If a node also
 // reaches its clients through the peer, as a router, it cannot forward for the peer.
 //
+// The early reset of idle connections is skipped before Linux 5.8, for a connection that began with a SYN cookie,
+// and if the new active has just been cut off. A node reports at most 2,560 connections a second as idle, and its
+// peer resets 10,000 a second, the most recently used first.
+//
+// A client that takes more than half a second to answer a tickle may be unable to reconnect from the same port for
+// about ten seconds, if this host's firewall drops invalid packets. Behind NAT, a host with
+// net.ipv4.tcp_challenge_ack_limit learns of only that many lost connections a second.
+//
+// After a reboot of the switch, a node's port may return later than its peer's. Once the port is pause_time late,
+// a client of that node loses its connection if it sends anything. The other clients keep theirs if the port
+// returns within 35 s.
+//
+// A node that was cut off cannot learn that its clients have left if a stateful firewall has forgotten their
+// connections. It drains until they time out.
+//
+// With three nodes, connections are lost if a draining node stands still for more than 3 s while the active fails;
+// if a draining node and the active both cannot serve for more than eight advert intervals; and if the target of a
+// handover finds within milliseconds that it cannot serve.
+//
 // # Goroutines, locks and namespaces
 //
 // Only [WatchAnswers] starts a goroutine that outlives the call.

@@ -48,6 +48,10 @@ func SystemRoots() *x509.CertPool {
 
 // ReloadSystemRoots reads the roots again if this process uses them. If a bundle, a directory or a file that is still
 // in one can no longer be read whole, it logs the error, and the former roots stay.
+//
+// A reload reads the roots even if the configuration is unchanged; an apply does so only if it has something to apply.
+// A file that is cut off inside a certificate counts as unreadable. Emptying the file of a single root removes that
+// root.
 func ReloadSystemRoots(log *slog.Logger) {
 	systemRoots.Lock()
 	defer systemRoots.Unlock()

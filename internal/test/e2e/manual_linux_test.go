@@ -64,7 +64,6 @@ func requireForSession(t *testing.T, session string) {
 // notRunHere has the pages, or pages and headings, whose configuration no session runs, with the reason.
 var notRunHere = map[string]string{
 	"reference/configuration": "single keys", "reference/agent": "single keys", "start/migrate": "it has a test of its own",
-	"traffic/agents: Middlewares":                            "the tests of labels have a sign-in service of their own",
 	"traffic/databases: Keep sessions when a balancer fails": "its recipe runs with real servers",
 	"failover/networks: Set it up":                           "it needs a cloud; the script has tests of its own",
 	"operate/monitor: Get a message when something breaks":   "it has a test of its own",

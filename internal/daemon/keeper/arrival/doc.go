@@ -9,6 +9,10 @@
 // got no answer there gets a detour to the predecessor. If that one serves it, the client is real, and the fault is the
 // successor's. A move is also undone if all clients are strays that the predecessor cannot go on serving.
 //
+// A client must try three times to count as evidence. If HTTP requests have come at least every 15 s, the drain waits for
+// the next request. With mode nat, a move that no client follows is undone, since the backends may have followed. A
+// predecessor that is being stopped serves strays for drain_time at most.
+//
 // Once a command has reported success, its operator may be rebooting the predecessor. So later evidence is only reported, and
 // the detours go on.
 package arrival

@@ -8,6 +8,11 @@
 // Only a difference between two hosts counts, since nothing else tells an intended rule from a mistake. The result is a
 // [Report], which all balancers get, and of which package readiness takes one fact.
 //
+// If the test addresses are blocked, probes bear an unused address of the VIP's subnet, or a recent client's address. A
+// difference for such a source never moves the VIP, because fail2ban may have banned the client on one host. A firewall that
+// limits the number of all connections looks like a closed port while the limit is reached. A rule for addresses of the
+// host, such as a published container port, shows only once that host has the VIP.
+//
 // A probe is one packet. A trial is the few probes that compare both hosts at one port, from one source. A round has the
 // trials that are due. A check has the results of one origin over time, and a record the three checks of a port.
 //
