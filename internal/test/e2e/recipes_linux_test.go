@@ -100,6 +100,7 @@ var recipes = map[string]recipe{
 		r.power("web1", false)
 		r.expect("client$ mariadb -h 192.168.42.42 -u app -NBe 'select @@hostname'", "web2")
 	}},
+	"mqtt": {prepare: (*reader).mosquitto, then: (*reader).aSubscriberMeetsEachFault},
 	"kubernetes": {prepare: (*reader).apiServers, then: func(r *reader) {
 		r.expect("client$ for i in 1 2 3 4 5 6; do curl -sk https://192.168.42.42:6443/name; done | sort -u", "web1", "web2") // web3 is not ready
 	}},
