@@ -1,12 +1,14 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"net/netip"
+	"strconv"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
@@ -142,7 +144,11 @@ func (s *Server) reloadRoute(mux *http.ServeMux) {
 	mux.HandleFunc("POST /v1/reload", func(w http.ResponseWriter, r *http.Request) {
 		replyTo(w, r, func(ctx context.Context) (Reload, error) {
 			q := r.URL.Query()
-			return s.Reload(ctx, q.Get("node"), q.Get("dry_run") == "1")
+			dryRun, err := strconv.ParseBool(cmp.Or(q.Get("dry_run"), "false"))
+			if err != nil {
+				return Reload{}, &Error{Message: fmt.Sprintf("dry_run is %q", q.Get("dry_run")), Remedy: "write true or false"}
+			}
+			return s.Reload(ctx, q.Get("node"), dryRun)
 		})
 	})
 }
