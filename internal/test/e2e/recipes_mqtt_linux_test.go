@@ -61,8 +61,7 @@ func (r *reader) aSubscriberMeetsEachFault() {
 	reconnectsAfter("a handover with a short drain", func() { r.run(r.untilOwnedBy(""), "handover") })
 
 	active := r.untilOwnedBy("")
-	// A peer learns of a connection a moment after it has begun, and can reset only those that it knows.
-	time.Sleep(2 * time.Second)
+	r.untilKnown(other(active), 1) // a balancer can reset only the connections that it knows
 	reconnectsAfter("its balancer's power loss", func() {
 		r.power(active, false)
 		publish(first, "missed")
