@@ -16,6 +16,9 @@ type FailedCheck struct {
 }
 
 func (c FailedCheck) String() string {
+	if c.Why == "" { // its last check has passed
+		return fmt.Sprintf("%s of pool %s is still down after failed checks", c.Backend, c.Pool)
+	}
 	return fmt.Sprintf("%s of pool %s fails its check: %s", c.Backend, c.Pool, c.Why)
 }
 

@@ -14,3 +14,9 @@ func TestAnOldFailureIsNamedOnlyIfItsPoolIsEmpty(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+func TestABackendThatRecoversIsNotSaidToFailForNoReason(t *testing.T) {
+	if got, want := (FailedCheck{Pool: "web", Backend: "b"}).String(), "b of pool web is still down after failed checks"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
