@@ -45,11 +45,12 @@ const (
 	otherClient
 )
 
-// kindOfClient takes a client for a browser if its User-Agent begins with "Mozilla/", as that of every browser does. A
-// proxy in front does not count as a browser: it passes the User-Agent on, but its connection also carries the requests
-// of other clients.
+// kindOfClient takes a client for a browser if it sends Accept-Language and a User-Agent that begins with "Mozilla/", as
+// every browser does. Many scripts and crawlers send such a User-Agent, too, but name no language. A proxy in front does
+// not count as a browser: it passes both headers on, but its connection also carries the requests of other clients.
 func kindOfClient(r *http1.Request) clientKind {
-	if bytes.HasPrefix(r.Get("user-agent"), []byte("Mozilla/")) && !cameThroughProxy(r) {
+	looksLikeBrowser := bytes.HasPrefix(r.Get("user-agent"), []byte("Mozilla/")) && r.Get("accept-language") != nil
+	if looksLikeBrowser && !cameThroughProxy(r) {
 		return browser
 	}
 	return otherClient

@@ -33,8 +33,8 @@ type Browsers struct {
 	clicks []Click
 }
 
-// BrowserAgent is how the User-Agent of every browser begins.
-const BrowserAgent = "Mozilla/5.0"
+// The values of User-Agent and Accept-Language with which a client passes for a browser.
+const BrowserAgent, BrowserLanguage = "Mozilla/5.0", "en"
 
 // A Click is one request of a user, with its repetition.
 type Click struct {
@@ -93,6 +93,7 @@ func (b *Browsers) send(ctx context.Context, t *http.Transport, url string) erro
 	}
 	if !b.Scripts {
 		req.Header.Set("User-Agent", BrowserAgent)
+		req.Header.Set("Accept-Language", BrowserLanguage)
 	}
 	resp, err := t.RoundTrip(req)
 	if err != nil {

@@ -50,7 +50,7 @@ func TestAPauseEndsNoConnection(t *testing.T) {
 func (s *site) browsers(n int) (all []*conn) {
 	for range n {
 		c := s.kept(s.dial())
-		s.must(c.request("/", "User-Agent: Mozilla/5.0"))
+		s.must(c.request("/", "User-Agent: Mozilla/5.0", "Accept-Language: en"))
 		_, err := c.response()
 		s.must(err)
 		all = append(all, c)

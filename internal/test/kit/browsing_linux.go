@@ -132,7 +132,7 @@ func (b Browsing) openIdle(ctx context.Context, s *Site) error {
 		if err == nil {
 			context.AfterFunc(ctx, func() { conn.Close() })
 			conn.SetDeadline(time.Now().Add(testenv.Patience))
-			fmt.Fprintf(conn, "HEAD /healthz HTTP/1.1\r\nHost: shop\r\nUser-Agent: %s\r\n\r\n", client.BrowserAgent)
+			fmt.Fprintf(conn, "HEAD /healthz HTTP/1.1\r\nHost: shop\r\nUser-Agent: %s\r\nAccept-Language: %s\r\n\r\n", client.BrowserAgent, client.BrowserLanguage)
 			_, err = conn.Read(make([]byte, 1024))
 		}
 		if err != nil {
