@@ -98,6 +98,8 @@ type healthStatus struct {
 	silence bool   // the last check got no answer
 	alive   bool   // the last check could connect, or the backend has answered a request since the check before
 	answers uint64 // the value of Backend.answers at the last check
+
+	backAt time.Time // when a check last got an answer after one that got none
 }
 
 func notChecked(now time.Time) *healthStatus {

@@ -428,6 +428,9 @@ type PoolConfig struct {
 	CloseOnDown bool
 	// Failback says what happens when a preferred backend returns. Empty means FailbackNew.
 	Failback Failback
+	// KeepPresent lets the selected backend keep its connections while it is down, until another backend is selected.
+	// It needs FailbackAll.
+	KeepPresent bool
 	// ErrorPages take precedence over those of the frontend, once a request has been given to this pool.
 	ErrorPages map[int]ErrorPage
 	// SendProxy is the version of the PROXY protocol header, 1 or 2, with which each connection to a backend begins. 0
@@ -459,6 +462,9 @@ func (c PoolConfig) withDefaults() (PoolConfig, error) {
 		bad("has no name")
 	}
 	checkPages(c.ErrorPages, bad)
+	if c.KeepPresent && c.Failback != FailbackAll {
+		bad("KeepPresent needs failback %q", FailbackAll)
+	}
 	if c.Failback.single() {
 		c.CloseOnDown = true
 	} else if c.Failback != "" && c.Failback != FailbackNew {

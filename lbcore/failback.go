@@ -3,6 +3,7 @@ package lbcore
 import (
 	"reflect"
 	"slices"
+	"time"
 )
 
 // Failback says what happens when a preferred backend comes back up while another backend is in use.
@@ -53,6 +54,28 @@ type candidate struct {
 	usable    bool // up, and not draining
 	undecided bool // not checked yet, or silent here but up at another balancer
 	name      candidateName
+
+	// The following fields are set only with PoolConfig.KeepPresent.
+
+	failing bool      // up, but suspect, or it has failed its last check
+	rising  bool      // down, but it has passed its last check
+	askedAt time.Time // when its last check began, if that got no answer
+	backAt  time.Time // when it last answered a check after a silence
+}
+
+// candidate describes b for choosePresent. Pool.mu is held.
+func (b *Backend) candidate() candidate {
+	st := b.status.Load()
+	c := candidate{id: b.id, usable: st.up && b.ejection.Load() == nil, undecided: st.checked.IsZero() || b.spared(st), name: b.candidateName()}
+	if b.pool.cfg.KeepPresent {
+		c.failing = st.up && (st.suspect || st.reason != "")
+		c.rising = !st.up && st.reason == ""
+		c.backAt = st.backAt
+		if st.silence {
+			c.askedAt = st.checked.Add(-st.took)
+		}
+	}
+	return c
 }
 
 // candidateName groups the backends whose addresses come from the same host name. Within a group no backend is
@@ -74,6 +97,13 @@ func (b *Backend) candidateName() candidateName {
 // choosePresent returns the ID of the backend to select, which is to get all connections. present is the ID of the
 // backend that is selected now, and all lists the candidates in order of preference. While no backend is usable, the
 // selection does not change.
+//
+// Backends that share a fault go down and come up at slightly different times. Three rules keep the selection still
+// through such a fault, and none of them holds back a backend that was healthy throughout:
+//
+//   - A failing backend does not take over, since it may be about to go down too.
+//   - A selected backend that is rising does not give way to a less preferred one.
+//   - Nor does a silent one, if the other was silent too when its last check began. The next check decides.
 func choosePresent(f Failback, present string, peers PeerView, all []candidate) string {
 	if peers.Follow && peers.Present != "" {
 		return peers.Present
@@ -85,13 +115,19 @@ func choosePresent(f Failback, present string, peers PeerView, all []candidate) 
 	if f == FailbackNever && i >= 0 {
 		return present
 	}
+	var askedAt time.Time // of the selected backend, once the loop has passed it
 	for _, c := range all {
 		switch {
 		case i >= 0 && c.name != candidateName{} && c.name == all[i].name:
 			return present
-		case c.usable:
+		case c.id == present:
+			if c.usable || c.undecided || c.rising {
+				return present
+			}
+			askedAt = c.askedAt
+		case c.usable && !c.failing && (askedAt.IsZero() || c.backAt.Before(askedAt)):
 			return c.id
-		case c.undecided && (present == "" || c.id == present):
+		case c.undecided && present == "":
 			return c.id
 		}
 	}
@@ -119,8 +155,7 @@ func (p *Pool) presentTiers(t tiers) tiers {
 	for _, backups := range []bool{false, true} {
 		for _, b := range p.backends {
 			if b.backup.Load() == backups && !b.drain.Load() && !b.stickOnly.Load() {
-				st := b.status.Load()
-				all = append(all, candidate{b.id, st.up && b.ejection.Load() == nil, st.checked.IsZero() || b.spared(st), b.candidateName()})
+				all = append(all, b.candidate())
 			}
 		}
 	}
@@ -151,12 +186,12 @@ func (p *Pool) presentTiers(t tiers) tiers {
 }
 
 // closeLost closes the connections of the backends that have just gone down in a pool with CloseOnDown, or have just
-// been replaced as the selected backend. p.mu is held.
+// been replaced as the selected backend. With KeepPresent, only the latter counts. p.mu is held.
 func (p *Pool) closeLost() {
 	for _, b := range p.backends {
 		st := b.status.Load()
 		failed := !st.up && !st.checked.IsZero() && !b.spared(st)
-		lost := p.cfg.CloseOnDown && failed || p.replaced(b.address)
+		lost := p.cfg.CloseOnDown && !p.cfg.KeepPresent && failed || p.replaced(b.address)
 		if was := b.lost.Swap(lost); lost && !was {
 			p.proxy.engine.closeBackend(b)
 		}

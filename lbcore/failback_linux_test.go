@@ -10,6 +10,7 @@ import (
 	"os"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
@@ -118,5 +119,90 @@ func TestAnUnreachableBackendKeepsItsConnectionsWhileAPeerSeesItUp(t *testing.T)
 	pool.SetPeerView(lbcore.PeerView{})
 	if _, err := c.r.ReadByte(); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the connection goes on: %v", err)
+	}
+}
+
+// steppedResults is a Checker whose checks wait until the test sends their results.
+type steppedResults map[netip.AddrPort]chan error
+
+func (s steppedResults) Check(ctx context.Context, addr netip.AddrPort) error {
+	select {
+	case err := <-s[addr]:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func TestThePresentServerKeepsItsSessionsUntilItIsReplaced(t *testing.T) {
+	const primary, backup = 0, 1
+	silence, refusal := os.ErrDeadlineExceeded, check.NewUnwell("not the primary")
+	type step struct {
+		backend int
+		results []error
+	}
+	for name, tc := range map[string]struct {
+		kept []step // the session outlives these
+		last step   // this one makes the backup take over
+	}{
+		"both refuse and return": {[]step{
+			{backup, []error{refusal}},
+			{primary, []error{refusal, refusal}},
+			{backup, []error{refusal, nil}},
+			{primary, []error{nil}},
+			{backup, []error{nil}},
+			{primary, []error{nil, refusal}},
+		}, step{primary, []error{refusal}}},
+		"the backup recovers before it is down": {[]step{
+			{backup, []error{refusal}},
+			{primary, []error{refusal, refusal}},
+		}, step{backup, []error{nil}}},
+		"only the backup returns from a silence": {[]step{
+			{backup, []error{silence}},
+			{primary, []error{silence, silence}},
+			{backup, []error{silence, nil, nil}},
+		}, step{primary, []error{silence, silence}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			echo := func(c *net.TCPConn) { _, _ = io.Copy(c, c) }
+			backends := []lbcore.BackendConfig{tcpBackend(t, "primary", echo), tcpBackend(t, "backup", echo)}
+			backends[backup].Backup = true
+			checker := steppedResults{}
+			for _, b := range backends {
+				checker[b.Addr] = make(chan error, 1)
+			}
+			l := newTestbed(t, nil, tcpMode, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+				p.Check.Checker, p.Check.Fall, p.Failback, p.KeepPresent = checker, 2, lbcore.FailbackAll, true
+			})
+			run := func(s step) {
+				checked := func() time.Time { return l.Snapshot().Pools[0].Backends[s.backend].CheckedAt }
+				for _, result := range s.results {
+					before := checked()
+					checker[backends[s.backend].Addr] <- result
+					testenv.Until(t, "the result is recorded", func() (bool, string) { return checked().After(before), "it is not" })
+				}
+			}
+			must(t, l.Pool("web").Set(backends))
+			run(step{primary, []error{nil}})
+			run(step{backup, []error{nil}})
+			c := l.dial()
+			ask := func() {
+				c.send("x")
+				_, err := c.r.ReadByte()
+				must(t, err)
+			}
+			ask()
+			for i, s := range tc.kept {
+				run(s)
+				if present := l.Snapshot().Pools[0].Present; present != "primary" {
+					t.Fatalf("after step %d the present server is the %s", i, present)
+				}
+				ask()
+			}
+			run(tc.last)
+			if _, err := c.r.ReadByte(); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("the session outlives the takeover: %v", err)
+			}
+		})
 	}
 }

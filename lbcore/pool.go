@@ -426,6 +426,7 @@ func (p *Pool) summary() PoolSnapshot {
 func (p *Pool) totals() PoolSnapshot {
 	v := p.view.Load()
 	s := PoolSnapshot{Name: p.name, Policy: p.cfg.Policy, Check: v.checkKind(), Up: len(v.avail) + len(v.avoided), Waiting: max(0, p.waiting.Load()), OnBackup: v.onBackups, Panic: v.panicMode}
+	s.KeepPresent = p.cfg.KeepPresent
 	s.CloseOnDown, s.Failback, s.Present, s.InMaintenance = p.cfg.CloseOnDown, p.cfg.Failback, p.present.id, p.inMaintenance()
 	for i := range p.slots {
 		s.Counters.add(&p.slots[i])

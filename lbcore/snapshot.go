@@ -52,6 +52,7 @@ type PoolSnapshot struct {
 	Outages  Outages
 
 	CloseOnDown bool
+	KeepPresent bool
 	Failback    Failback
 	Present     string // ID of the selected backend, which gets all connections; "" if there is none: see Failback
 

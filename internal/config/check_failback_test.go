@@ -82,3 +82,17 @@ func TestAReloadNoticesAKeyThatOverridesTheDefaultOutsideHTTP(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheDefaultKeepsThePresentServersSessions(t *testing.T) {
+	const tcp = "mode = 'tcp'\npool = 'db'"
+	byDefault := parsePoolBehind(t, tcp, serverAndBackups)
+	if !byDefault.Pools[0].KeepPresent {
+		t.Error("the default does not keep them")
+	}
+	for _, line := range []string{"failback = 'all'", "failback = 'never'", "failback = 'new'", "close_on_down = true", "close_on_down = false"} {
+		cfg := parsePoolBehind(t, tcp, serverAndBackups+line)
+		if cfg.Pools[0].KeepPresent || len(Diff(byDefault, cfg)) == 0 {
+			t.Errorf("with %s, KeepPresent is %v, and a reload finds %v", line, cfg.Pools[0].KeepPresent, Diff(byDefault, cfg))
+		}
+	}
+}

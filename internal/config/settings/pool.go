@@ -33,6 +33,8 @@ type Pool struct {
 	CloseOnDown bool `json:"close_on_down,omitempty"`                                // close the connections to a backend that goes down
 
 	Failback string `json:"failback,omitempty"` // all or never; empty: new
+	// KeepPresent lets the present server keep its sessions while it is down, until another server takes over.
+	KeepPresent bool `json:"keep_present,omitempty"`
 
 	ErrorPages []ErrorPage `json:"error_pages,omitempty"` // they go before the frontend's
 

@@ -44,6 +44,7 @@ func poolConfigs(pools []settings.Pool) ([]lbcore.PoolConfig, error) {
 			Policy:      p.Policy,
 			OneBackup:   p.OneBackup,
 			CloseOnDown: p.CloseOnDown,
+			KeepPresent: p.KeepPresent,
 			Failback:    lbcore.Failback(p.Failback),
 			ErrorPages:  errorPages(p.ErrorPages),
 			Hash:        lbcore.HashConfig{On: lbcore.HashOn(p.Hash.On), Header: p.Hash.Header, BalanceFactor: p.Hash.BalanceFactor, RandomFallback: p.Hash.RandomFallback, Strict: p.Hash.Strict},

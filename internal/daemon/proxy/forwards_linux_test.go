@@ -91,3 +91,17 @@ func TestAServerThatGetsAnotherIDIsNeverReportedAsReplaced(t *testing.T) {
 		}
 	}
 }
+
+func TestTheKernelSparesOnlyThePresentServerOfAPoolThatKeepsIt(t *testing.T) {
+	failed := lbcore.BackendSnapshot{ID: "a", State: lbcore.StateDown, CheckedAt: time.Unix(1, 0), BadChecks: 3}
+	for _, tc := range []struct {
+		present      string
+		keep, spared bool
+	}{{"a", true, true}, {"a", false, false}, {"b", true, false}} {
+		pool := lbcore.PoolSnapshot{Name: "db", Present: tc.present, KeepPresent: tc.keep, Backends: []lbcore.BackendSnapshot{failed}}
+		got := forwards([]settings.Frontend{{Listen: ":80", Pool: "db"}}, lbcore.Snapshot{Pools: []lbcore.PoolSnapshot{pool}})[0].Backends[0]
+		if !got.Failed || got.Spared != tc.spared {
+			t.Errorf("%+v: %+v", tc, got)
+		}
+	}
+}

@@ -188,7 +188,7 @@ func forwards(frontends []settings.Frontend, snapshot lbcore.Snapshot) (all []ip
 				}
 				be := ipc.ForwardBackend{ID: b.ID, Addr: b.Addr, State: string(b.State)}
 				be.Failed = b.State == lbcore.StateDown && b.BadChecks > 0 && !b.CheckedAt.IsZero()
-				be.Spared, be.Replaced = b.Spared, pool.Present != "" && b.ID != pool.Present
+				be.Spared, be.Replaced = b.Spared || pool.KeepPresent && b.ID == pool.Present, pool.Present != "" && b.ID != pool.Present
 				be.Pending = b.State == lbcore.StateDown && b.CheckedAt.IsZero() && !b.Drain && !be.Replaced
 				passedOver := b.InReserve || b.Avoided || b.StickyOnly || be.Replaced
 				if b.State == lbcore.StateUp && !passedOver {
