@@ -99,7 +99,7 @@ type healthStatus struct {
 	alive   bool   // the last check could connect, or the backend has answered a request since the check before
 	answers uint64 // the value of Backend.answers at the last check
 
-	backAt time.Time // when a check last got an answer after one that got none
+	lastFault fault
 }
 
 func notChecked(now time.Time) *healthStatus {

@@ -227,12 +227,19 @@ func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	st.suspect, st.outage = h.suspect, h.outage
 	st.wasUp = h.wasUp
 	st.silence = found == timedOut
-	if old.silence && !st.silence {
-		st.backAt = st.checked
-	}
 	st.answers = b.answers()
 	st.alive = connected || st.answers != old.answers
+	recovered := st.passes() && !old.passes()
+	if recovered {
+		st.lastFault.end = st.checked
+	} else if old.passes() && !st.passes() {
+		st.lastFault = fault{begin: st.checked}
+	}
 	b.publishStatus(&st, changed)
+	if recovered && b.pool.view.Load().cfg.KeepPresent { // the backend may take over now, or later: see holdsBack
+		b.pool.refresh()
+		time.AfterFunc(sharedFaultSpread, b.pool.refresh)
+	}
 }
 
 // publishStatus replaces the backend's status. Depending on what differs, it notifies the pool, the loops or the
@@ -247,9 +254,6 @@ func (b *Backend) publishStatus(st *healthStatus, changed bool) {
 		b.pool.refresh()
 		b.pool.proxy.engine.backendSuspect(b)
 	case st.suspect != old.suspect, old.checked.IsZero(), !st.up && st.refused != old.refused:
-		b.pool.refresh()
-	case b.pool.view.Load().cfg.KeepPresent && (st.up && old.reason != "" || !st.up && !b.lost.Load()):
-		// The backend was failing, or is down and still selected. So choosePresent may have waited for this result.
 		b.pool.refresh()
 	case (st.reason == "") != (old.reason == ""):
 		b.pool.proxy.notifyChange()

@@ -54,28 +54,6 @@ type candidate struct {
 	usable    bool // up, and not draining
 	undecided bool // not checked yet, or silent here but up at another balancer
 	name      candidateName
-
-	// The following fields are set only with PoolConfig.KeepPresent.
-
-	failing bool      // up, but suspect, or it has failed its last check
-	rising  bool      // down, but it has passed its last check
-	askedAt time.Time // when its last check began, if that got no answer
-	backAt  time.Time // when it last answered a check after a silence
-}
-
-// candidate describes b for choosePresent. Pool.mu is held.
-func (b *Backend) candidate() candidate {
-	st := b.status.Load()
-	c := candidate{id: b.id, usable: st.up && b.ejection.Load() == nil, undecided: st.checked.IsZero() || b.spared(st), name: b.candidateName()}
-	if b.pool.cfg.KeepPresent {
-		c.failing = st.up && (st.suspect || st.reason != "")
-		c.rising = !st.up && st.reason == ""
-		c.backAt = st.backAt
-		if st.silence {
-			c.askedAt = st.checked.Add(-st.took)
-		}
-	}
-	return c
 }
 
 // candidateName groups the backends whose addresses come from the same host name. Within a group no backend is
@@ -97,13 +75,6 @@ func (b *Backend) candidateName() candidateName {
 // choosePresent returns the ID of the backend to select, which is to get all connections. present is the ID of the
 // backend that is selected now, and all lists the candidates in order of preference. While no backend is usable, the
 // selection does not change.
-//
-// Backends that share a fault go down and come up at slightly different times. Three rules keep the selection still
-// through such a fault, and none of them holds back a backend that was healthy throughout:
-//
-//   - A failing backend does not take over, since it may be about to go down too.
-//   - A selected backend that is rising does not give way to a less preferred one.
-//   - Nor does a silent one, if the other was silent too when its last check began. The next check decides.
 func choosePresent(f Failback, present string, peers PeerView, all []candidate) string {
 	if peers.Follow && peers.Present != "" {
 		return peers.Present
@@ -115,23 +86,41 @@ func choosePresent(f Failback, present string, peers PeerView, all []candidate) 
 	if f == FailbackNever && i >= 0 {
 		return present
 	}
-	var askedAt time.Time // of the selected backend, once the loop has passed it
 	for _, c := range all {
 		switch {
 		case i >= 0 && c.name != candidateName{} && c.name == all[i].name:
 			return present
-		case c.id == present:
-			if c.usable || c.undecided || c.rising {
-				return present
-			}
-			askedAt = c.askedAt
-		case c.usable && !c.failing && (askedAt.IsZero() || c.backAt.Before(askedAt)):
+		case c.usable:
 			return c.id
-		case c.undecided && present == "":
+		case c.undecided && (present == "" || c.id == present):
 			return c.id
 		}
 	}
 	return present
+}
+
+// fault is a period in which a backend that had been up did not pass its checks.
+type fault struct {
+	begin time.Time
+	end   time.Time // zero while the fault lasts
+}
+
+// sharedFaultSpread is how far apart the checks of two backends may notice a fault that they share, or its end.
+const sharedFaultSpread = 5 * time.Second
+
+// passes reports whether the backend is up, and has passed its last check.
+func (st *healthStatus) passes() bool { return st.up && st.reason == "" }
+
+// holdsBack reports whether a backend that is up must not take over yet, in a pool with KeepPresent. present is the last
+// fault of the selected backend.
+//
+// Backends that share a fault, such as a reboot of their switch, go down and come up at slightly different times. A
+// takeover in between would end the sessions for nothing. So a backend whose fault began together with that of the
+// selected one is held back until sharedFaultSpread after its recovery. Any other backend takes over at once.
+func holdsBack(st *healthStatus, present fault, now time.Time) bool {
+	own := st.lastFault
+	shared := !present.begin.IsZero() && present.end.IsZero() && own.begin.Sub(present.begin).Abs() < sharedFaultSpread
+	return shared && (own.end.IsZero() || now.Sub(own.end) < sharedFaultSpread)
 }
 
 // spared reports whether b keeps its connections although it is down. It does if another balancer sees it up, unless it
@@ -151,15 +140,21 @@ func (p *Pool) markUpElsewhere() {
 // presentTiers updates the selected backend (p.present), and returns tiers in which only that backend gets requests.
 // p.mu is held.
 func (p *Pool) presentTiers(t tiers) tiers {
+	was, theirs := p.find(p.present), p.find(server{p.peers.Present, p.peers.PresentAt})
+	var presentFault fault
+	if i := slices.IndexFunc(p.backends, func(b *Backend) bool { return b.id == was.id }); i >= 0 {
+		presentFault = p.backends[i].status.Load().lastFault
+	}
 	var all []candidate
 	for _, backups := range []bool{false, true} {
 		for _, b := range p.backends {
 			if b.backup.Load() == backups && !b.drain.Load() && !b.stickOnly.Load() {
-				all = append(all, b.candidate())
+				st := b.status.Load()
+				held := p.cfg.KeepPresent && b.id != was.id && holdsBack(st, presentFault, time.Now())
+				all = append(all, candidate{b.id, st.up && b.ejection.Load() == nil && !held, st.checked.IsZero() || b.spared(st), b.candidateName()})
 			}
 		}
 	}
-	was, theirs := p.find(p.present), p.find(server{p.peers.Present, p.peers.PresentAt})
 	switch id := choosePresent(p.cfg.Failback, was.id, PeerView{Present: theirs.id, Follow: p.peers.Follow}, all); id {
 	case was.id:
 		p.present = was

@@ -47,51 +47,24 @@ func TestAnotherAddressOfTheSameNameDoesNotReplaceThePresentOne(t *testing.T) {
 	}
 }
 
-func TestKeepPresentWaitsOnlyForASharedFault(t *testing.T) {
+func TestOnlyABackendThatSharesTheFaultIsHeldBack(t *testing.T) {
 	at := func(second int64) time.Time { return time.Unix(second, 0) }
-	var (
-		healthy  = healthStatus{up: true}
-		suspect  = healthStatus{up: true, suspect: true}
-		failing  = healthStatus{up: true, reason: "503"}
-		refusing = healthStatus{reason: "503"}
-		rising   = healthStatus{}
-		silent   = healthStatus{reason: "timeout", silence: true, took: 3 * time.Second} // asked at second 7
-		longBack = healthStatus{up: true, backAt: at(6)}
-		justBack = healthStatus{up: true, backAt: at(8)}
-	)
-	for _, tc := range []struct {
-		name, present string
-		abc           [3]healthStatus
-		want, without string // with and without KeepPresent
+	now, lasting := at(130), fault{begin: at(100)}
+	for name, tc := range map[string]struct {
+		own, present fault
+		want         bool
 	}{
-		{"a refusing primary", "a", [...]healthStatus{refusing, healthy, healthy}, "b", "b"},
-		{"a silent primary", "a", [...]healthStatus{silent, healthy, healthy}, "b", "b"},
-		{"the backups are about to go down", "a", [...]healthStatus{silent, suspect, failing}, "a", "b"},
-		{"the second backup is healthy", "a", [...]healthStatus{silent, failing, healthy}, "c", "b"},
-		{"a failing server stays", "a", [...]healthStatus{failing, healthy, healthy}, "a", "a"},
-		{"no return to a failing server", "b", [...]healthStatus{failing, healthy, healthy}, "b", "a"},
-		{"the primary is about to come up", "a", [...]healthStatus{rising, healthy, healthy}, "a", "b"},
-		{"a rising server does not take over", "b", [...]healthStatus{rising, refusing, refusing}, "b", "b"},
-		{"a rising backup gives way", "b", [...]healthStatus{healthy, rising, healthy}, "a", "a"},
-		{"the backup is back first", "a", [...]healthStatus{silent, justBack, silent}, "a", "b"},
-		{"only the backup is back", "a", [...]healthStatus{silent, longBack, silent}, "b", "b"},
-		{"the primary is back and refuses", "a", [...]healthStatus{refusing, justBack, silent}, "b", "b"},
-		{"a silent backup gives way", "b", [...]healthStatus{justBack, silent, silent}, "a", "a"},
+		"it has never failed":                {fault{}, lasting, false},
+		"neither has ever been up":           {fault{}, fault{}, false},
+		"it is about to go down too":         {fault{begin: at(103)}, lasting, true},
+		"it is back first":                   {fault{at(97), at(126)}, lasting, true},
+		"only it is back":                    {fault{at(97), at(125)}, lasting, false},
+		"it is a replica that was promoted":  {fault{at(10), at(129)}, lasting, false},
+		"one of its checks fails at times":   {fault{begin: at(128)}, lasting, false},
+		"the selected backend has recovered": {fault{at(100), at(129)}, fault{at(100), at(128)}, false},
 	} {
-		for keep, want := range map[bool]string{true: tc.want, false: tc.without} {
-			var all []candidate
-			for i, st := range tc.abc {
-				b := &Backend{id: "abc"[i : i+1], pool: &Pool{cfg: &PoolConfig{KeepPresent: keep}}}
-				st.checked = at(10)
-				b.status.Store(&st)
-				all = append(all, b.candidate())
-			}
-			if got := choosePresent(FailbackAll, tc.present, PeerView{}, all); got != want {
-				t.Errorf("%s, KeepPresent %v: %q, want %q", tc.name, keep, got, want)
-			}
-			if got := choosePresent(FailbackAll, tc.present, PeerView{Present: "c", Follow: true}, all); got != "c" {
-				t.Errorf("%s, KeepPresent %v: a follower selects %q", tc.name, keep, got)
-			}
+		if got := holdsBack(&healthStatus{up: true, lastFault: tc.own}, tc.present, now); got != tc.want {
+			t.Errorf("%s: held back: %v, want %v", name, got, tc.want)
 		}
 	}
 }
