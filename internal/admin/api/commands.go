@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -144,8 +143,8 @@ func (s *Server) reloadRoute(mux *http.ServeMux) {
 	mux.HandleFunc("POST /v1/reload", func(w http.ResponseWriter, r *http.Request) {
 		replyTo(w, r, func(ctx context.Context) (Reload, error) {
 			q := r.URL.Query()
-			dryRun, err := strconv.ParseBool(cmp.Or(q.Get("dry_run"), "false"))
-			if err != nil {
+			dryRun, err := strconv.ParseBool(q.Get("dry_run"))
+			if err != nil && q.Has("dry_run") {
 				return Reload{}, &Error{Message: fmt.Sprintf("dry_run is %q", q.Get("dry_run")), Remedy: "write true or false"}
 			}
 			return s.Reload(ctx, q.Get("node"), dryRun)

@@ -27,7 +27,8 @@ func TestTheRoutesForScriptsAreServed(t *testing.T) {
 // A dry run that is spelt in an unknown way must not become a real reload.
 func TestEachSpellingOfADryRunIsUnderstoodOrRefused(t *testing.T) {
 	for query, want := range map[string]string{
-		"": "real", "dry_run=0": "real", "dry_run=false": "real", "dry_run=1": "dry", "dry_run=true": "dry", "dry_run=yes": "refused",
+		"": "real", "dry_run=0": "real", "dry_run=false": "real", "dry_run=1": "dry", "dry_run=true": "dry",
+		"dry_run=yes": "refused", "dry_run": "refused",
 	} {
 		got := "refused"
 		s := &Server{Reload: func(_ context.Context, _ string, dryRun bool) (Reload, error) {
