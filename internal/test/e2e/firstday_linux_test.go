@@ -82,7 +82,7 @@ func TestInitAppliesNoNewSetupToARunningPair(t *testing.T) {
 	p := newApplyPair(newSite(t))
 	p.ready()
 	p.must(os.Remove(p.file("lb1")))
-	p.invite("", "web2", func() {}, `still runs.*has got the files\.\s+Next:`)
+	p.invite("", "web2", func() {}, `still runs.*has got the files\.\s+Next:(?s:.*) STATE_DIRECTORY=/var/lib/tandem tandem lb --config `)
 	p.invite("--invite", "web1", func() {}, `has got the files\.\s+tandem.toml has other changes`)
 }
 

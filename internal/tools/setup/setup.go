@@ -112,19 +112,10 @@ func (s *Setup) put(name string, text []byte) error {
 	return d.Commit()
 }
 
-// startByHand returns the command that starts the balancer without systemd. It names the state directory that the unit
-// would give it, since drains and the timeline would otherwise be lost at a restart.
-func (s *Setup) startByHand(cfg *config.Config) string {
-	start := "sudo tandem lb --config " + s.path(configName)
-	if cfg.Control.StateDir == "" {
-		start += " --state /var/lib/tandem"
-	}
-	return start
-}
-
 // finish sets up the service of a balancer, and says what to do next.
 func (s *Setup) finish(ctx context.Context, cfg *config.Config) {
-	start := s.startByHand(cfg)
+	// As in the unit. Without a state directory, drains and the timeline would be lost at a restart.
+	start := "sudo env STATE_DIRECTORY=/var/lib/tandem tandem lb --config " + s.path(configName)
 	if s.ensureService(ctx, balancerUnit) {
 		start = "sudo systemctl enable --now " + balancerUnit
 	}

@@ -269,16 +269,3 @@ func TestAnInvitationThatCannotWorkSaysWhy(t *testing.T) {
 		}
 	}
 }
-
-func TestABalancerThatIsStartedByHandHasAStateDirectory(t *testing.T) {
-	for configured, want := range map[string]string{
-		"":           "sudo tandem lb --config /etc/tandem/tandem.toml --state /var/lib/tandem",
-		"/srv/state": "sudo tandem lb --config /etc/tandem/tandem.toml",
-	} {
-		var cfg config.Config
-		cfg.Control.StateDir = configured
-		if got := (&Setup{Dir: "/etc/tandem"}).startByHand(&cfg); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
-	}
-}
