@@ -29,6 +29,7 @@ type Backend struct {
 	maint             atomic.Bool // it is in maintenance
 	backup            atomic.Bool
 	stickOnly         atomic.Bool                  // BackendConfig.StickyOnly
+	keepShare         atomic.Bool                  // BackendConfig.KeepShare
 	keepSticky        atomic.Bool                  // BackendConfig.KeepSticky
 	unchecked         atomic.Bool                  // BackendConfig.Unchecked
 	checkPort         atomic.Uint32                // BackendConfig.CheckPort
@@ -156,6 +157,7 @@ func (b *Backend) configure(c BackendConfig) {
 		b.name.Store(new(c.Name))
 	}
 	b.stickOnly.Store(c.StickyOnly)
+	b.keepShare.Store(c.KeepShare)
 	b.keepSticky.Store(c.KeepSticky)
 	b.cookie = c.Cookie
 	b.checkPort.Store(uint32(c.CheckPort))

@@ -187,6 +187,9 @@ type BackendConfig struct {
 	// StickyOnly means that the backend gets only requests that stick to it by their cookie
 	// (PoolConfig.Sticky).
 	StickyOnly bool
+	// KeepShare says that StickyOnly is temporary. With the policy "hash", the backend then keeps its share of its host's
+	// keys as in a drain, so that the keys of the host's other backends stay where they are.
+	KeepShare bool
 	// Cookie is the value of the sticky cookie for this backend, in place of a computed MAC (message authentication
 	// code), so that another program can share the cookie. Clients can read the value, and so choose their backend. If
 	// several backends that get requests have the same value, the cookie leads to the first of them. The value must

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -45,8 +46,14 @@ func TestADrainOrTheWeightZeroMovesNoClientOfAnotherBackendOnTheSameHost(t *test
 		return ids
 	}
 	before := owners()
+	added := lbcore.BackendConfig{ID: "added", Addr: netip.MustParseAddrPort("127.0.0.1:99"), Unchecked: true, StickyOnly: true}
+	backends = append(backends, added)
+	must(t, pool.Set(backends))
+	if !slices.Equal(owners(), before) {
+		t.Error("clients have moved, although the added backend has the weight 0")
+	}
 	for _, weightZero := range []bool{false, true} {
-		backends[0].Drain, backends[0].StickyOnly = !weightZero, weightZero
+		backends[0].Drain, backends[0].StickyOnly, backends[0].KeepShare = !weightZero, weightZero, weightZero
 		must(t, pool.Set(backends))
 		for i, id := range owners() {
 			if moved := id != before[i]; moved != (before[i] == backends[0].ID) {

@@ -165,6 +165,7 @@ func (t *tiers) outOf(all []*Backend) []*Backend {
 		serves[b] = true
 	}
 	return slices.DeleteFunc(slices.Clone(all), func(b *Backend) bool {
-		return serves[b] || b.backup.Load() != t.onBackups
+		seatless := b.stickOnly.Load() && !b.keepShare.Load()
+		return serves[b] || seatless || b.backup.Load() != t.onBackups
 	})
 }

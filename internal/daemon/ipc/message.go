@@ -304,6 +304,7 @@ type Backend struct {
 	Backup  bool           `json:"backup,omitempty"`  // gets requests only while no other backend is up
 
 	StickyOnly bool   `json:"sticky_only,omitempty"` // see settings.StaticBackend
+	KeepShare  bool   `json:"keep_share,omitempty"`  // see lbcore.BackendConfig
 	KeepSticky bool   `json:"keep_sticky,omitempty"` // see lbcore.BackendConfig
 	Cookie     string `json:"cookie,omitempty"`
 	Unchecked  bool   `json:"unchecked,omitempty"`

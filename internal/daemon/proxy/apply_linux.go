@@ -139,7 +139,7 @@ func backendConfigs(backends []ipc.Backend) []lbcore.BackendConfig {
 	for _, b := range backends {
 		out = append(out, lbcore.BackendConfig{
 			ID: b.ID, Name: b.Name, Addr: b.Addr, Socket: b.Socket, Host: b.Host, Weight: b.Weight, Drain: b.Drain, Backup: b.Backup, MaxConn: b.MaxConn, StickyOnly: b.StickyOnly, Unchecked: b.Unchecked, CheckPort: b.CheckPort, Closed: b.Closed,
-			Unreachable: b.Unreachable, Failing: b.Failing, Cookie: b.Cookie, KeepSticky: b.KeepSticky,
+			Unreachable: b.Unreachable, Failing: b.Failing, Cookie: b.Cookie, KeepSticky: b.KeepSticky, KeepShare: b.KeepShare,
 		})
 	}
 	return out

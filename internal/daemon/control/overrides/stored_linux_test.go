@@ -64,6 +64,18 @@ func TestTheRuntimeSocketsSettingsAreWrittenAsRelease16Does(t *testing.T) {
 	}
 }
 
+func TestTheWeightZeroKeepsOnlyAShareThatTheBackendHad(t *testing.T) {
+	var h Override
+	h.setService(service{ZeroWeight: true, Who: "root"})
+	for _, zeroInFile := range []bool{false, true} {
+		b := backend("a", false)
+		b.StickyOnly = zeroInFile
+		if b = h.applyTo(b); !b.StickyOnly || b.KeepShare == zeroInFile {
+			t.Errorf("weight=0 in the file: %v: %+v", zeroInFile, b)
+		}
+	}
+}
+
 func TestAnAgentsDrainAlsoMovesStickyClients(t *testing.T) {
 	var h Override
 	h.setService(service{State: api.StickyDrain, Who: "root"})

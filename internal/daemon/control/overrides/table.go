@@ -252,6 +252,7 @@ func (h Override) applyTo(b ipc.Backend) ipc.Backend {
 	}
 	s := h.service()
 	b.Weight, b.MaxConn, b.Closed = cmp.Or(h.Weight, b.Weight), cmp.Or(h.MaxConn, b.MaxConn), h.Closed
+	b.KeepShare = s.ZeroWeight && !b.StickyOnly                  // the file's weight=0 has never had a share
 	b.StickyOnly = s.ZeroWeight || b.StickyOnly && h.Weight == 0 // it stands for the weight 0
 	b.KeepSticky = s.State == api.StickyDrain && !b.Drain        // an agent that drains its app is about to stop it
 	b.Drain = b.Drain || s.State == stateDrain || s.State == api.StickyDrain
