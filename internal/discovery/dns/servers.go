@@ -167,7 +167,7 @@ func (t transport) askOne(ctx context.Context, server string, query *dns.Msg) (*
 	timeout, asked := cmp.Or(t.timeout, defaultTimeout), query.Question[0]
 	late := time.AfterFunc(min(patience, timeout*9/10), func() { silent.record(server, asked, true) })
 	// A short timeout only makes the next server count sooner. A late answer is still better than none.
-	timeout = max(timeout, defaultTimeout)
+	timeout = max(timeout, patience)
 	a, err := exchange(ctx, t.network, server, query, timeout)
 	if late.Stop() && a != nil {
 		silent.record(server, asked, false)
