@@ -108,6 +108,10 @@ type fault struct {
 // sharedFaultSpread is how far apart the checks of two backends may notice a fault that they share, or its end.
 const sharedFaultSpread = 5 * time.Second
 
+// doubt returns for how long after the fault's end another backend may still suffer from it. One missed check must not
+// delay a takeover for long.
+func (f fault) doubt() time.Duration { return min(f.end.Sub(f.begin), sharedFaultSpread) }
+
 // passes reports whether the backend is up, and has passed its last check.
 func (st *healthStatus) passes() bool { return st.up && st.reason == "" }
 
@@ -116,11 +120,11 @@ func (st *healthStatus) passes() bool { return st.up && st.reason == "" }
 //
 // Backends that share a fault, such as a reboot of their switch, go down and come up at slightly different times. A
 // takeover in between would end the sessions for nothing. So a backend whose fault began together with that of the
-// selected one is held back until sharedFaultSpread after its recovery. Any other backend takes over at once.
+// selected one is held back until shortly after its recovery. Any other backend takes over at once.
 func holdsBack(st *healthStatus, present fault, now time.Time) bool {
 	own := st.lastFault
 	shared := !present.begin.IsZero() && present.end.IsZero() && own.begin.Sub(present.begin).Abs() < sharedFaultSpread
-	return shared && (own.end.IsZero() || now.Sub(own.end) < sharedFaultSpread)
+	return shared && (own.end.IsZero() || now.Sub(own.end) < own.doubt())
 }
 
 // spared reports whether b keeps its connections although it is down. It does if another balancer sees it up, unless it
@@ -146,14 +150,21 @@ func (p *Pool) presentTiers(t tiers) tiers {
 		presentFault = p.backends[i].status.Load().lastFault
 	}
 	var all []candidate
+	wait := p.cfg.KeepPresent
 	for _, backups := range []bool{false, true} {
 		for _, b := range p.backends {
 			if b.backup.Load() == backups && !b.drain.Load() && !b.stickOnly.Load() {
 				st := b.status.Load()
-				held := p.cfg.KeepPresent && b.id != was.id && holdsBack(st, presentFault, time.Now())
-				all = append(all, candidate{b.id, st.up && b.ejection.Load() == nil && !held, st.checked.IsZero() || b.spared(st), b.candidateName()})
+				c := candidate{b.id, st.up && b.ejection.Load() == nil, st.checked.IsZero() || b.spared(st), b.candidateName()}
+				all = append(all, c)
+				if c.usable && (b.id == was.id || !holdsBack(st, presentFault, time.Now())) {
+					wait = false
+				}
 			}
 		}
+	}
+	if wait { // only backends that share the fault are up
+		all = slices.DeleteFunc(all, func(c candidate) bool { return c.usable })
 	}
 	switch id := choosePresent(p.cfg.Failback, was.id, PeerView{Present: theirs.id, Follow: p.peers.Follow}, all); id {
 	case was.id:

@@ -149,9 +149,9 @@ func TestThePresentServerKeepsItsSessionsUntilItIsReplaced(t *testing.T) {
 			{backup, []error{refusal}},
 			{primary, []error{refusal, refusal}},
 			{backup, []error{refusal, nil}},
-			{primary, []error{nil}},
+			{primary, []error{nil, nil}},
 			{backup, []error{nil}},
-			{primary, []error{nil, refusal}},
+			{primary, []error{refusal}},
 		}, step{primary, []error{refusal}}},
 		"the backup recovers before it is down": {[]step{
 			{backup, []error{refusal}},
@@ -160,8 +160,8 @@ func TestThePresentServerKeepsItsSessionsUntilItIsReplaced(t *testing.T) {
 		"only the backup returns from a silence": {[]step{
 			{backup, []error{silence}},
 			{primary, []error{silence, silence}},
-			{backup, []error{silence, nil, nil}},
-		}, step{primary, []error{silence, silence}}},
+			{backup, []error{silence, nil}},
+		}, step{backup, []error{nil}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			echo := func(c *net.TCPConn) { _, _ = io.Copy(c, c) }

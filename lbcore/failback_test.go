@@ -59,6 +59,7 @@ func TestOnlyABackendThatSharesTheFaultIsHeldBack(t *testing.T) {
 		"it is about to go down too":         {fault{begin: at(103)}, lasting, true},
 		"it is back first":                   {fault{at(97), at(126)}, lasting, true},
 		"only it is back":                    {fault{at(97), at(125)}, lasting, false},
+		"it has missed one check":            {fault{at(127), at(128)}, fault{begin: at(126)}, false},
 		"it is a replica that was promoted":  {fault{at(10), at(129)}, lasting, false},
 		"one of its checks fails at times":   {fault{begin: at(128)}, lasting, false},
 		"the selected backend has recovered": {fault{at(100), at(129)}, fault{at(100), at(128)}, false},
