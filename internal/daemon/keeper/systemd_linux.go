@@ -121,10 +121,12 @@ func (l *loop) summary() string {
 
 // Notices to systemd (sd_notify(3)). After READY=1 it starts the units that are ordered after this one. The keeper
 // sends that when clients are served. What it waits for may never come, so the waits are bounded.
+//
 // A start waits twice, and succeeds even if a wait runs out. First it waits until each VIP has an owner: 5 s plus six
 // advert intervals, plus hook_timeout if a program moves the VIP, and at most 45 s. Then it waits up to 15 s for the
 // proxy, the kernel's tables, a first attempt to join, the lookups and the first checks. Agents get at most 3 s of that
 // time to give every pool a backend.
+//
 // WATCHDOG=1 comes only from the keeper's loop, never from a timer: a timer would hide a loop that hangs.
 
 const (
