@@ -238,7 +238,7 @@ func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	b.publishStatus(&st, changed)
 	if recovered && b.pool.view.Load().cfg.KeepPresent { // the backend may take over now, or later: see holdsBack
 		b.pool.refresh()
-		time.AfterFunc(st.lastFault.doubt(), b.pool.refresh)
+		time.AfterFunc(st.lastFault.holdDown(), b.pool.refresh)
 	}
 }
 

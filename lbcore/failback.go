@@ -108,9 +108,9 @@ type fault struct {
 // sharedFaultSpread is how far apart the checks of two backends may notice a fault that they share, or its end.
 const sharedFaultSpread = 5 * time.Second
 
-// doubt returns for how long after the fault's end another backend may still suffer from it. One missed check must not
+// holdDown returns how long after the end of the fault the backend may not yet take over. One missed check must not
 // delay a takeover for long.
-func (f fault) doubt() time.Duration { return min(f.end.Sub(f.begin), sharedFaultSpread) }
+func (f fault) holdDown() time.Duration { return min(f.end.Sub(f.begin), sharedFaultSpread) }
 
 // passes reports whether the backend is up, and has passed its last check.
 func (st *healthStatus) passes() bool { return st.up && st.reason == "" }
@@ -124,7 +124,7 @@ func (st *healthStatus) passes() bool { return st.up && st.reason == "" }
 func holdsBack(st *healthStatus, present fault, now time.Time) bool {
 	own := st.lastFault
 	shared := !present.begin.IsZero() && present.end.IsZero() && own.begin.Sub(present.begin).Abs() < sharedFaultSpread
-	return shared && (own.end.IsZero() || now.Sub(own.end) < own.doubt())
+	return shared && (own.end.IsZero() || now.Sub(own.end) < own.holdDown())
 }
 
 // spared reports whether b keeps its connections although it is down. It does if another balancer sees it up, unless it
