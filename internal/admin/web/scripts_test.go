@@ -2,7 +2,6 @@ package web
 
 import (
 	"net/http"
-	"strings"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/test/doctest"
@@ -13,24 +12,10 @@ func TestTheRoutesForScriptsAreServed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	empty := func() []byte { return []byte("{}") }
-	url := serve(t, &Server{
-		Allow: local, Metrics: metrics(""), Cluster: func(Audience) []byte { return empty() }, History: empty,
-		Route: func(string, string) ([]byte, error) { return empty(), nil },
-	})
+	statusOf := serveAllRoutes(t)
 	for _, route := range listed {
-		method, path, _ := strings.Cut(route, " ")
-		req, err := http.NewRequestWithContext(t.Context(), method, url+path, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp.Body.Close()
-		if resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusMethodNotAllowed {
-			t.Errorf("%s is in the manual, but gets %s", route, resp.Status)
+		if got := statusOf(route); got == http.StatusNotFound || got == http.StatusMethodNotAllowed {
+			t.Errorf("%s is in the manual, but gets the status %d", route, got)
 		}
 	}
 }

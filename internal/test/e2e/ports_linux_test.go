@@ -20,6 +20,8 @@ import (
 	"time"
 
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+
+	"github.com/tandem-lb/tandem/internal/test/doctest"
 )
 
 const (
@@ -119,16 +121,12 @@ var backquoted = regexp.MustCompile("`([^`]+)`")
 // rowsUnder returns the cells of each table row in a section of a page.
 func rowsUnder(t *testing.T, file, heading string) (rows [][]string) {
 	t.Helper()
-	page, err := os.ReadFile(file)
+	tables, err := doctest.Tables(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(page), "## "+heading)
-	section, _, _ = strings.Cut(section, "\n## ")
-	for line := range strings.Lines(section) {
-		if cells := strings.Split(line, "|"); len(cells) > 2 {
-			rows = append(rows, cells[1:])
-		}
+	for _, row := range tables[heading] {
+		rows = append(rows, row.Cells)
 	}
 	if len(rows) == 0 {
 		t.Fatalf("%s has no table under %q", file, heading)
@@ -144,7 +142,7 @@ func documentedSockets(t *testing.T) (balancer, agent []string) {
 			if strings.Contains(cells[1], "agent") {
 				agent = append(agent, m[1])
 			}
-			if strings.TrimSpace(cells[1]) != "agent" {
+			if cells[1] != "agent" {
 				balancer = append(balancer, m[1])
 			}
 		}
