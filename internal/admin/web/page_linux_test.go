@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -298,18 +299,16 @@ func TestABrowserTooManyFollowsAsSoonAsThereIsRoom(t *testing.T) {
 	s := pageServer()
 	s.Cluster, s.History = func(Audience) []byte { return calm }, func() []byte { return []byte("[]") }
 	url := serve(t, s)
-	b := newBrowser(t, "about:blank") // first, because it may take longer to start than the others wait
 	var others []*http.Response
 	for range maxStreams {
 		resp, lines := follow(t, url)
 		if !lines.Scan() {
 			t.Fatal(resp.Status)
 		}
+		go io.Copy(io.Discard, resp.Body) // a client that stops reading would lose its place
 		others = append(others, resp)
 	}
-	if err := chromedp.Do(b.ctx, chromedp.Navigate(url)); err != nil {
-		t.Fatal(err)
-	}
+	b := newBrowser(t, url)
 	b.until("document.querySelector('#link').textContent", "refused, trying again")
 	others[0].Body.Close()
 	b.until("document.querySelector('#link').textContent", "live")
