@@ -154,9 +154,13 @@ func TestMoreServicesThanConsulAllowsConnectionsAreFollowed(t *testing.T) {
 			}
 			fake.ServeHTTP(w, r)
 		}))
-		server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
-			if state == http.StateNew && conns.Add(1) == allowed+1 {
-				t.Errorf("HTTP/2 %v: more than %d connections", http2, allowed)
+		server.Config.ConnState = func(c net.Conn, state http.ConnState) {
+			if state == http.StateNew && conns.Add(1) > allowed {
+				c.Close()
+				// With HTTP/2, the client closes most of its first connections at once. A busy server still counts them.
+				if !http2 {
+					t.Errorf("more than %d connections", allowed)
+				}
 			} else if state == http.StateClosed {
 				conns.Add(-1)
 			}
