@@ -21,6 +21,7 @@ type clientKind struct {
 
 var clientKinds = []clientKind{
 	{name: "GET", method: "GET", repeatable: true},
+	{name: "GET with a body", method: "GET", body: "query"},
 	{name: "POST", method: "POST", body: "order"},
 	{name: "empty POST", method: "POST"},
 	{name: "PUT", method: "PUT", body: "order"},
@@ -119,6 +120,8 @@ func (f backendFailure) wantFor(k clientKind, a affinity) result {
 
 func TestEachFailureWithEachClient(t *testing.T) {
 	t.Parallel()
+	// Each cell has a loop. With too many, each loop finds a new health check in every round, and never settles.
+	running := make(chan struct{}, 40)
 	for _, f := range backendFailures {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
@@ -129,7 +132,11 @@ func TestEachFailureWithEachClient(t *testing.T) {
 					if needsHTTP := f.kept || f.httpOnly || a == byCookie; k.tcp && needsHTTP {
 						continue
 					}
-					cells.Go(func() { t.Run(fmt.Sprint(k.name, ",", a), func(t *testing.T) { checkCell(t, f, k, a) }) })
+					running <- struct{}{}
+					cells.Go(func() {
+						defer func() { <-running }()
+						t.Run(fmt.Sprint(k.name, ",", a), func(t *testing.T) { checkCell(t, f, k, a) })
+					})
 				}
 			}
 		})

@@ -51,7 +51,7 @@ var exchangeMutants = []mutant{
 	{"a queued POST times out early", "exchange_linux.go", "x.leftInQueue && x.outlivesClient()", "false"},
 	{"a POST that has queued gives up its place early", "exchange_linux.go", "x.leftInQueue || x.queued", "x.queued"},
 	{"a retry sends only the rest of its request", "attempt_linux.go", "x.toBackend.written = 0", ""},
-	{"a PUT with a body is repeated", "attempt_linux.go", " && !x.hasBody", ""},
+	{"a GET with a body is repeated", "attempt_linux.go", " && !x.hasBody", ""},
 	{"a DELETE is repeated", "attempt_linux.go", "x.effect == onlyReads", "x.effect != anyEffect"},
 	{"a write is repeated after its app has read it and closed", "attempt_linux.go", ">= x.toBackend.written", ">= 0"},
 	{"a write fails although its connection had ended before it", "response_linux.go", "errno == 0 && x.closedBeforeRequest()", "false"},
