@@ -100,7 +100,12 @@ func (r *logRecord) field(i int) []byte {
 }
 
 // log records an exchange that has ended: it counts the outcome, ends the tracing span and writes the access log line.
+// For a subrequest, all that is left to the client's own exchange.
 func (x *exchange) log() {
+	if c := x.c.via.sub; c != nil {
+		c.exchangeEnded()
+		return
+	}
 	x.countOutcome()
 	x.countEnding()
 	r, w := &x.rec, x.w

@@ -229,7 +229,7 @@ func (x *exchange) failed(kind failureKind, err error) {
 	b := u.b
 	code := u.resetCode()
 	err = x.explain(kind, err)
-	if x.responseStarted {
+	if x.responseStarted || x.c.via.sub != nil && kind.isFinal() { // a subrequest decides itself what follows
 		x.recordFailure(b, kind, err)
 		if x.passReset(code) {
 			return
@@ -244,7 +244,7 @@ func (x *exchange) failed(kind failureKind, err error) {
 		kind: kind, err: err, sent: x.requestSent, reused: u.reused,
 		streamReset: code != 0 && !u.stream.conn.conn.GoAwayReceived(),
 		repeatable:  x.repeatable(), replayable: x.replayable, pinned: x.pinnedTo(b), tcp: x.raw,
-		hedged: x.hedgedConn != nil, hurried: x.w.paused >= maxPaused,
+		hedged: x.hedgedConn != nil, hurried: x.hurried(),
 	})
 	if next.wait {
 		return

@@ -60,8 +60,10 @@ func (x *exchange) logFailure(b *Backend, kind failureKind, err error, status in
 		return
 	}
 	msg := "a request has failed"
-	attrs := append([]any{"frontend", x.c.f.name}, b.logAttrs()...)
+	attrs := append([]any{"frontend", x.c.conn().f.name}, b.logAttrs()...)
 	switch {
+	case x.c.via.sub != nil:
+		msg = "a request to a sign-in service has failed"
 	case x.raw:
 		msg = "a connection has failed"
 	case status == 0:

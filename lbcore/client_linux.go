@@ -56,8 +56,8 @@ const (
 	phaseClosed
 )
 
-// client is one connection from a client, or one HTTP/2 or HTTP/3 stream. An idle connection holds no buffer and no
-// exchange.
+// client is one connection from a client, one HTTP/2 or HTTP/3 stream, or a subclient. An idle connection holds no
+// buffer and no exchange.
 type client struct {
 	w     *worker
 	via   *transport
@@ -104,13 +104,19 @@ func (w *worker) addClient(c *client) *client {
 	return c
 }
 
-// conn returns the connection itself if c is one of its streams, and otherwise c.
+// conn returns the connection to which a stream or a subclient belongs, and otherwise c.
 func (c *client) conn() *client {
-	if s := c.via.stream; s != nil {
-		return s.h.c
+	switch {
+	case c.via.stream != nil:
+		return c.via.stream.h.c
+	case c.via.sub != nil:
+		return c.via.sub.request.owner
 	}
 	return c
 }
+
+// hasSocket reports whether the client is a connection, and not a stream or a subclient.
+func (c *client) hasSocket() bool { return c.ownSocket() != noSocket }
 
 func (c *client) count() *frontendSlot        { return &c.f.slots[c.w.slot] }
 func (c *client) timeouts() *FrontendTimeouts { return &c.f.view.Load().cfg.Timeouts }
@@ -201,12 +207,18 @@ func (c *client) run() {
 	case phaseHTTP2:
 		c.via.h2.arm()
 	}
-	c.w.idle.touch(c)
 	switch {
 	case c.via.stream != nil:
 		c.via.stream.h.wake(c, more)
-	case more:
-		c.w.Again(c.token)
+	case c.via.sub != nil:
+		if more {
+			c.w.Post(c.run)
+		}
+	default:
+		c.w.idle.touch(c)
+		if more {
+			c.w.Again(c.token)
+		}
 	}
 }
 
@@ -327,7 +339,7 @@ func (c *client) finish(unread bool, wait phase) {
 		c.w.freeExchange(c.x)
 		c.x = nil
 	}
-	if c.via.stream != nil || !unread && !c.readable {
+	if !c.hasSocket() || !unread && !c.readable {
 		c.close()
 		return
 	}
@@ -377,7 +389,7 @@ func (c *client) discard() bool {
 // that has no length or end marker, since after a normal close the client would take truncated data for complete.
 // Streams of HTTP/2 and 3 mark their end, so they need no guard.
 func (c *client) guard() {
-	if c.via.stream == nil {
+	if c.hasSocket() {
 		c.w.Guard(int(c.fd))
 	}
 }
@@ -419,6 +431,8 @@ func (c *client) close() {
 	c.w.Wheel.Stop(&c.timer)
 	if c.via.stream != nil {
 		c.via.stream.end(c)
+	}
+	if !c.hasSocket() {
 		return
 	}
 	if c.token != 0 {

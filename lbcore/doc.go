@@ -62,7 +62,7 @@
 //
 // # Guarantees
 //
-//   - A request is sent again only if no backend can have acted upon it, or if it may be repeated (RFC 9110, 9.2.2).
+//   - A request is sent again only if no backend can have acted upon it, or if it only reads (RFC 9110, 9.2.1).
 //   - A drain breaks nothing. It ends each connection after a response that says so, and never closes an idle one,
 //     since the client's next request may be on its way.
 //   - A request that two parsers could read differently is refused, and its connection is closed. An untidy message

@@ -28,6 +28,7 @@ type engine struct {
 	nextLoop      atomic.Uint64                      // a counter that deals HTTP/3 connections to the loops in turn
 	http3         http3Servers                       // guarded by Proxy.mu
 	arriving      atomic.Int64                       // HTTP/3 connections that have not been handed to a loop yet
+	subrequests   *frontend                          // takes the counts of subrequests, which belong to no frontend
 	memory        governor
 	piped         atomic.Int64 // the total capacity, in bytes, of the pipes that the loops use for splicing
 	busyRelays    atomic.Int64 // relays, on all loops, that wait or move data in bulk: see readAhead.endTurn
@@ -43,6 +44,7 @@ func newEngine(cfg Config, clock *loop.Clock, draining *atomic.Pointer[[]netip.A
 	host := logHost()
 	e := &engine{listeners: make(map[int]*listener), maxConns: cfg.TotalMaxConns, clock: clock}
 	e.memory.e, e.memory.limits, e.memory.log = e, cfg.Memory, cfg.Log
+	e.subrequests = &frontend{slots: make([]frontendSlot, cfg.Loops)}
 	passwords := newPasswordChecker()
 	for i := range cfg.Loops {
 		var progress *uint64
@@ -314,7 +316,9 @@ func (w *worker) newExchange(c *client) *exchange {
 	}
 	x.w, x.c = w, c
 	x.rec.startAt = w.Now()
-	w.inFlight.Add(1)
+	if c.via.sub == nil {
+		w.inFlight.Add(1)
+	}
 	return x
 }
 
@@ -324,8 +328,10 @@ func (w *worker) freeExchange(x *exchange) {
 	x.in = nil
 	x.reset()
 	x.req.Reset()
+	if x.c.via.sub == nil {
+		w.inFlight.Add(-1)
+	}
 	x.c = nil
-	w.inFlight.Add(-1)
 	if len(w.exchanges) < keptStructs {
 		w.exchanges = append(w.exchanges, x)
 	}

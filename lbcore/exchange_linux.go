@@ -64,7 +64,7 @@ type requestState struct {
 	retryState
 	queued       queueEntry  // the request's place in the pool's queue, while all backends are at their MaxConn
 	pause        *retryPause // nil unless the request is waiting for its next retry
-	signInPaused bool        // the request has waited for a sign-in service to restart
+	signInPaused bool        // the request has waited for a sign-in service that restarts or hangs
 	hedgedConn   *upstream   // the earlier of two racing connection attempts: see hedge
 	connAuth     bool        // the request authenticates the connection (NTLM, Negotiate): see upstream.makePrivate
 
@@ -267,7 +267,7 @@ func (x *exchange) fail(status int) {
 	if x.responseStarted {
 		x.c.count().cut.Add(1)
 		switch c := x.c; {
-		case c.via.stream != nil:
+		case !c.hasSocket():
 			c.close()
 		case x.toClient.framing == http1.UntilClose: // only a reset tells that the response is not whole
 			c.resetAfterDelivery(c.timeouts().Client)

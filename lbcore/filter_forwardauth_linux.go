@@ -33,29 +33,25 @@ func (x *exchange) askSignIn() step {
 		x.reject(503, "many_sign_ins")
 		return x.retryAfter(1)
 	}
-	pool := a.pool.view.Load()
-	key, preferred := x.hashKey(pool), x.stickyBackend(pool)
 	x.signedIn |= 1 << i
-	w, host, header, t := x.w, string(x.req.Host), x.signInHeader(a), x.ticket()
-	go func() {
-		s := a.newSubrequest(host, header)
-		s.key, s.preferred = key, preferred
-		result, err := a.ask(s)
+	s, t := x.newSubrequest(a.pool, a.requestHead(string(x.req.Host), x.signInHeader(a)), a.Timeout), x.ticket()
+	s.start(func() {
 		a.running.Add(-1)
-		w.Post(func() { t.resume(func(x *exchange) step { return x.applySignIn(a, s, result, err) }) })
-	}()
+		t.resume(func(x *exchange) step { return x.applySignIn(a, s) })
+	})
 	return suspend
 }
 
-func (x *exchange) applySignIn(a *forwardAuth, s *subrequest, r signInResult, err error) step {
+func (x *exchange) applySignIn(a *forwardAuth, s *subrequest) step {
+	r, err := a.decision(s.response)
 	x.signInFields = append(slices.DeleteFunc(x.signInFields, func(f signInField) bool { return a.sets(f.name) }), r.fields...)
 	x.user = cmp.Or(x.user, r.user)
-	x.signInPaused = x.signInPaused || s.pausedFor > 0
+	x.signInPaused = x.signInPaused || s.delayed
 	x.recaptureRequest()
 	if err != nil || r.refusal != nil {
 		// The request ends at the sign-in service, so the log and the error page use the service's pool.
 		x.targetPool, x.pool = s.pool, s.pool.view.Load()
-		x.rec.backend, x.rec.retries = s.last, max(0, len(s.attempts)-1)
+		x.rec.backend, x.rec.retries = s.backend, s.retries
 		// Apply the rate limits of the filter entries that were waiting for the client's identity. Skip their allow and
 		// deny lists, since a 403 would replace the redirect to the sign-in page.
 		set := x.fittingIdentity()

@@ -125,7 +125,7 @@ func TestAFilterSetsTheTimeoutAndTurnsCompressionOff(t *testing.T) {
 
 func TestAFilterAsksASignInService(t *testing.T) {
 	ask := &route.ForwardAuth{Pool: "api", Path: "/check?a=b", Headers: []string{"X-User"}, Timeout: time.Minute}
-	hasty := *ask
+	hasty, silent := *ask, make(chan struct{})
 	hasty.Timeout = 10 * time.Millisecond
 	l := withFilters(t, route.Filter{Rule: below("/app"), ForwardAuth: ask}, route.Filter{Rule: below("/hasty"), ForwardAuth: &hasty})
 	must(t, l.Pool("api").Set(one(httpBackend(t, "sign-in", func(w http.ResponseWriter, r *http.Request) {
@@ -138,6 +138,7 @@ func TestAFilterAsksASignInService(t *testing.T) {
 		case "broken":
 			w.WriteHeader(500)
 		case "silent":
+			close(silent)
 			<-r.Context().Done()
 		case "mallory":
 			http.Error(w, "not you", http.StatusForbidden)
@@ -166,7 +167,13 @@ func TestAFilterAsksASignInService(t *testing.T) {
 		t.Errorf("the refusal says %q", body)
 	}
 	l.expectStatus(t, 503, "www", "/app", "Cookie: broken\r\n")
-	l.expectStatus(t, 503, "www", "/hasty", "Cookie: silent\r\n")
+	c := l.dial()
+	c.send("GET /hasty HTTP/1.1\r\nHost: www\r\nCookie: silent\r\n\r\n")
+	<-silent
+	l.after(hasty.Timeout, "the sign-in is given up", c.readable)
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 503 {
+		t.Errorf("a silent service: %s", resp.Status)
+	}
 	must(t, l.Pool("api").Set(nil))
 	l.expectStatus(t, 503, "www", "/app", "Cookie: ann\r\n")
 }

@@ -3,7 +3,6 @@ package lbcore
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -20,14 +19,20 @@ import (
 // maxSignIns bounds the requests of one filter that wait for its sign-in service.
 const maxSignIns = 1024
 
-// forwardAuth asks a sign-in service about requests: see route.ForwardAuth. It blocks, so it runs outside the loops.
+// forwardAuth asks a sign-in service about requests: see route.ForwardAuth.
 type forwardAuth struct {
 	*route.ForwardAuth
 	pool    *Pool // nil: there is no such pool
-	client  subrequester
 	running atomic.Int32
 
 	userHeader string // the header in which the service names the user; "" if there is none
+}
+
+// subresponse is the response of a sign-in service.
+type subresponse struct {
+	status int
+	header textproto.MIMEHeader
+	body   []byte // nil if it is too long
 }
 
 // signInResult is the decision of the service.
@@ -67,22 +72,24 @@ func (a *forwardAuth) sets(name []byte) bool { return route.IdentityHeaders(a.He
 // maxSignInSilence is the longest wait for a backend of the sign-in service before a second backend is asked as well.
 const maxSignInSilence = time.Second
 
+// signInHedgeAfter returns how long one backend of a sign-in service may take. A backend that hangs would otherwise use
+// up the whole timeout.
+func signInHedgeAfter(timeout time.Duration) time.Duration { return min(timeout/2, maxSignInSilence) }
+
 var errNoDecision = errors.New("no backend of the sign-in service has decided")
 
-// newSubrequest builds the GET request to the sign-in service, with the given headers.
-func (a *forwardAuth) newSubrequest(host string, header textproto.MIMEHeader) *subrequest {
-	message := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: %s\r\n", a.Path, cmp.Or(a.Host, host, "localhost"))
+// requestHead builds the GET request to the sign-in service, with the given headers.
+func (a *forwardAuth) requestHead(host string, header textproto.MIMEHeader) []byte {
+	head := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: %s\r\n", a.Path, cmp.Or(a.Host, host, "localhost"))
 	for _, line := range headerLines(header, slices.Sorted(maps.Keys(header))...) {
-		message = fmt.Appendf(message, "%s: %s\r\n", line[0], line[1])
+		head = fmt.Appendf(head, "%s: %s\r\n", line[0], line[1])
 	}
-	return &subrequest{pool: a.pool, send: a.client.do, message: append(message, "\r\n"...), hedgeAfter: min(a.Timeout/2, maxSignInSilence)}
+	return append(head, "\r\n"...)
 }
 
-// ask runs the subrequest, and returns the service's decision.
-func (a *forwardAuth) ask(s *subrequest) (signInResult, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), a.Timeout)
-	defer cancel()
-	switch resp := s.run(ctx); {
+// decision returns what the service's response means. resp is nil if there was none.
+func (a *forwardAuth) decision(resp *subresponse) (signInResult, error) {
+	switch {
 	case resp == nil:
 		return signInResult{}, errNoDecision
 	case resp.status >= 300:

@@ -535,12 +535,12 @@ func (h *h2session) open(s *h2.Stream) {
 }
 
 // unregistered reports whether the client is a connection, not a stream, and is not in epoll.
-func (c *client) unregistered() bool { return c.token == 0 && c.via.stream == nil }
+func (c *client) unregistered() bool { return c.token == 0 && c.hasSocket() }
 
 // resetAtClose makes the connection end with a reset, so that the client does not take a partial response for a whole
 // one.
 func (c *client) resetAtClose() {
-	if c.via.stream == nil { // a stream is always reset if its response is not whole
+	if c.hasSocket() { // a stream is always reset if its response is not whole
 		c.w.Reset(int(c.fd))
 	}
 }

@@ -75,7 +75,7 @@ func (iw *idleWatch) noteRequest(c *client, r *http1.Request) {
 
 // touch notes an event of a connection.
 func (iw *idleWatch) touch(c *client) {
-	if int(c.fd) >= len(iw.states) || iw.states[c.fd].kind != browser || c.via.stream != nil {
+	if int(c.fd) >= len(iw.states) || iw.states[c.fd].kind != browser {
 		return
 	}
 	s := &iw.states[c.fd]

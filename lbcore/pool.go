@@ -9,8 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/sys/chans"
 )
 
 // ErrNoBackend is returned by Pool.Acquire if every backend is unavailable, at its MaxConn, or already tried.
@@ -34,10 +32,6 @@ type Pool struct {
 	keepsShare   atomic.Bool   // see KeepShare
 	carriesTCP   atomic.Bool   // the pool has carried a TCP session, so using a backup could split the writes to a database
 	checkID      checkIdentity // identifies the pool's check configuration; only the checker uses it
-
-	// Subrequests that find all backends full line up by sending to turn, a channel of capacity 1. The one whose send
-	// has succeeded is first in line. It waits on freed, which signals that a backend may have room.
-	turn, freed chan struct{}
 
 	mu              sync.Mutex // guards the fields below, and the last slot (Acquire's) of each backend and of policies
 	cfg             *PoolConfig
@@ -96,7 +90,6 @@ type poolSlot struct {
 
 func newPool(p *Proxy, cfg PoolConfig) *Pool {
 	pool := &Pool{name: cfg.Name, proxy: p, cfg: &cfg, slots: make([]poolSlot, p.slots())}
-	pool.turn, pool.freed = make(chan struct{}, 1), make(chan struct{}, 1)
 	pool.choosePolicies()
 	pool.configureTLS()
 	pool.publish()
@@ -366,6 +359,9 @@ func (p *Pool) pickOutside(want pickRequest) pickResult {
 	want.slot = len(p.slots) - 1
 	return p.view.Load().pick(want)
 }
+
+// outsideCounts returns the counters of the last slot, for the requests that are made outside the loops.
+func (b *Backend) outsideCounts() *backendCounts { return &b.slots[len(b.slots)-1].count }
 
 func newLease(got pickResult) *Lease {
 	c := got.b.outsideCounts()
@@ -637,7 +633,6 @@ func (p *Pool) onlyDeferredWait() bool { return p.waiting.Load() <= p.deferred.L
 func (p *Pool) wakeQueues() {
 	if p.waiting.Load() > 0 {
 		p.proxy.engine.wakeQueues(p)
-		chans.Wake(p.freed)
 	}
 }
 

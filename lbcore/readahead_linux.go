@@ -29,7 +29,8 @@ type readAhead struct {
 	busy    bool // the relay is counted in engine.busyRelays
 }
 
-// noSocket is the result of ownSocket for an HTTP/2 stream, which shares the socket of its connection.
+// noSocket is the result of ownSocket for an HTTP/2 stream, which shares the socket of its connection, and for a
+// subclient.
 const noSocket = -1
 
 func (c *client) ownSocket() int {

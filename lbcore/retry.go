@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// retryState records the failures and pauses of one request in its pool. Exchanges, tunnels and subrequests each have a
-// retryState, and carry out the steps that its methods return.
+// retryState records the failures and pauses of one request in its pool. Its exchange carries out the steps that the
+// methods return.
 type retryState struct {
 	pickRequest               // its field tried lists the backends that failed the request, or took too long
 	last        *Backend      // the backend that the request left most recently
@@ -52,7 +52,7 @@ func decideRetry(f failure, r *retryState, b backendFacts, cfg *PoolConfig) retr
 	// A request that a backend may have received is repeated only if it just reads, since the first attempt may still run
 	// later. It is repeated only once: a request that kills its backend must not kill the next ones.
 	safe := f.unaccepted() || !f.sent || f.repeatable && !r.resent
-	final := f.kind == malformed || f.kind == serverTimeout || *cfg.Retries == 0
+	final := f.kind.isFinal() || *cfg.Retries == 0
 	if final || !safe || !f.replayable {
 		return d
 	}
@@ -258,6 +258,12 @@ func (r *retryState) sticksTo(b *Backend, cfg *PoolConfig) bool {
 	return (b == r.preferred || cfg.hashesClients()) && !b.gone()
 }
 
+// mustHurry reports whether a request with a deadline must stop waiting for a restart, because another backend would
+// have less than reserve for its answer after one more pause. left is the time until the deadline.
+func (r *retryState) mustHurry(cfg *PoolConfig, left, reserve time.Duration) bool {
+	return left <= reserve+cfg.pauseAfter(r.pausedFor, false)
+}
+
 func (r *retryState) isRetry() bool { return len(r.tried) > 0 || r.pausedFor > 0 }
 
 // failure is how one attempt to get a response from a backend ended, before any byte of the response was sent to the
@@ -308,6 +314,9 @@ const (
 	serverTimeout                         // no response in time
 	unacked                               // the backend's TCP did not acknowledge the request in time
 )
+
+// isFinal reports whether the failure rules out a retry for a client's request.
+func (k failureKind) isFinal() bool { return k == malformed || k == serverTimeout }
 
 // isSilence reports whether the attempt failed only because the backend stayed silent.
 func (k failureKind) isSilence(err error) bool {

@@ -60,13 +60,9 @@ func (s *retryWindow) retry(now time.Duration, b *RetryBudget, loops int) bool {
 	return true
 }
 
-// spendRetry charges one retry to the budget of a slot, and reports whether the budget allowed it. Each loop has a
-// slot, and the last slot is for subrequests.
+// spendRetry charges one retry to the budget of a loop's slot, and reports whether the budget allowed it.
 func (v *poolView) spendRetry(slot int) bool {
 	n, loops := &v.slots[slot], len(v.slots)-1
-	if slot == loops { // subrequests have a budget of their own
-		loops = 1
-	}
 	if b := v.cfg.RetryBudget; b == nil || n.retryWindow.retry(v.pool.proxy.engine.now(), b, loops) {
 		return true
 	}

@@ -1,7 +1,9 @@
 package lbcore_test
 
 import (
+	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -46,14 +48,27 @@ func granting(t *testing.T, id string) lbcore.BackendConfig {
 	return httpBackend(t, id, func(http.ResponseWriter, *http.Request) {})
 }
 
+// sendToHanging sends a request, and waits until the first backend of the sign-in service has it.
+func (l *testbed) sendToHanging(t *testing.T) *rawConn {
+	c := l.send("/")
+	testenv.Until(t, "the service has the request", func() bool {
+		return l.signInPool().Backends[0].Counters.BytesOut > 0 && lbcore.Unacknowledged(l.Proxy) == 0
+	})
+	return c
+}
+
 func TestAHangingSignInBackendIsOvertakenAndEjected(t *testing.T) {
 	l := withSignIn(t, func(p *lbcore.PoolConfig) {
-		p.Outlier = lbcore.OutlierConfig{ConsecutiveErrors: 1, EjectionTime: time.Hour}
+		p.Policy, p.Outlier = "first", lbcore.OutlierConfig{ConsecutiveErrors: 1, EjectionTime: time.Hour}
 	}, hanging(t, nil), granting(t, "good"))
-	for range 4 {
-		l.expectStatus(t, 200, "www", "/", "")
+	first := l.sendToHanging(t)
+	l.after(time.Second, "the second backend is asked", func() bool { return l.signInPool().Counters.Retries == 1 })
+	first.wantBody(t, "web GET a /")
+	testenv.Until(t, "it is ejected", func() bool { return l.signInPool().Backends[0].Ejections == 1 && !lbcore.InUse(l.Pool("api"), "hangs") })
+	for range 3 {
+		first.send(get)
+		first.wantBody(t, "web GET x /")
 	}
-	testenv.Until(t, "it is ejected", func() bool { return l.signInPool().Backends[0].Ejections == 1 })
 	p := l.signInPool()
 	if n := p.Counters; n.Requests != 4 || n.Responses[2] != 4 || n.Retries == 0 {
 		t.Errorf("the pool counts %+v", n)
@@ -67,15 +82,116 @@ func TestAHangingSignInBackendIsOvertakenAndEjected(t *testing.T) {
 }
 
 func TestASignInFollowsTheTimeoutAndRetriesOfItsPool(t *testing.T) {
-	l := withSignIn(t, func(p *lbcore.PoolConfig) { p.Timeouts.Server, p.Retries = 100*time.Millisecond, new(0) }, hanging(t, nil), granting(t, "good"))
-	failed := 0
-	for range 2 {
-		if resp, _ := l.send("/").response(t, "GET"); resp.StatusCode == 503 {
-			failed++
+	const timeout = 100 * time.Millisecond
+	for retries, want := range []int{503, 200} {
+		l := withSignIn(t, func(p *lbcore.PoolConfig) {
+			p.Policy, p.Timeouts.Server, p.Retries = "first", timeout, &retries
+		}, hanging(t, nil), granting(t, "good"))
+		c := l.sendToHanging(t)
+		l.after(timeout, "the backend's time ends", func() bool { return l.signInPool().Backends[0].Counters.Errors.Timeout == 1 })
+		resp, _ := c.response(t, "GET")
+		if n := l.signInPool().Counters; resp.StatusCode != want || n.Retries != uint64(retries) {
+			t.Errorf("with %d retries: status %d, and the pool counts %+v", retries, resp.StatusCode, n)
 		}
 	}
-	if p := l.signInPool(); failed == 0 || p.Counters.Retries != 0 || p.Backends[0].Counters.Errors.Timeout != 1 {
-		t.Errorf("%d failed, with %+v", failed, p)
+}
+
+func TestASecondSignInBackendIsAskedOnce(t *testing.T) {
+	for name, response := range map[string]string{
+		"5xx":       "HTTP/1.1 500 Oops\r\nContent-Length: 0\r\n\r\n",
+		"malformed": "HTTP/1.1 two hundred\r\n\r\n",
+		"cut":       "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nok",
+		"closed":    "",
+	} {
+		t.Run(name, func(t *testing.T) {
+			broken := func(id string) lbcore.BackendConfig {
+				return rawBackend(t, id, func(_ int, c *rawConn) {
+					_, _ = c.request()
+					c.send(response)
+				})
+			}
+			inOrder := func(p *lbcore.PoolConfig) { p.Policy = "first" }
+			withSignIn(t, inOrder, broken("a"), granting(t, "good")).expectStatus(t, 200, "www", "/", "")
+			withSignIn(t, inOrder, broken("a"), broken("b"), granting(t, "good")).expectStatus(t, 503, "www", "/", "")
+		})
+	}
+}
+
+func TestARefusalIsPassedOnWhateverItsFraming(t *testing.T) {
+	const refusal = "HTTP/1.1 403 Forbidden\r\n"
+	sized := func(n int) string {
+		return fmt.Sprintf("%sContent-Length: %d\r\n\r\n%s", refusal, n, strings.Repeat("x", n))
+	}
+	for name, c := range map[string]struct{ response, want string }{
+		"after an interim response": {"HTTP/1.1 103 Early Hints\r\n\r\n" + sized(2), "xx"},
+		"chunked":                   {refusal + "Transfer-Encoding: chunked\r\n\r\n1\r\nn\r\n1\r\no\r\n0\r\nA: b\r\n\r\n", "no"},
+		"until the end":             {refusal + "\r\nno", "no"},
+		"the longest body":          {sized(64 << 10), strings.Repeat("x", 64<<10)},
+		"a longer body":             {sized(64<<10 + 1), ""},
+		"a huge body":               {sized(8 << 20), ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := withSignIn(t, func(*lbcore.PoolConfig) {}, rawBackend(t, "a", func(_ int, conn *rawConn) {
+				_, _ = conn.request()
+				conn.send(c.response)
+			}))
+			if _, body := l.expectStatus(t, 403, "www", "/", ""); body != c.want {
+				t.Errorf("the body has %d bytes, want %d", len(body), len(c.want))
+			}
+		})
+	}
+}
+
+func TestASignInServiceThatRemembersItsConnectionAdmitsNoStranger(t *testing.T) {
+	l := withSignIn(t, func(*lbcore.PoolConfig) {}, rawBackend(t, "a", func(_ int, c *rawConn) {
+		for response := "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n"; ; c.send(response) {
+			r, err := c.request()
+			if err != nil {
+				return
+			}
+			if r.Header.Get("Authorization") != "" {
+				response = okResponse
+			}
+		}
+	}))
+	ann := l.dial()
+	ann.send("GET / HTTP/1.1\r\nHost: a\r\nAuthorization: Negotiate YW5u\r\n\r\n")
+	for range 10 {
+		if resp, _ := ann.response(t, "GET"); resp.StatusCode != 200 {
+			t.Fatalf("Ann gets %s", resp.Status)
+		}
+		l.expectStatus(t, 401, "www", "/", "")
+		ann.send(get)
+	}
+}
+
+func TestASignInServiceGetsThePROXYHeaderOfItsClient(t *testing.T) {
+	l := withSignIn(t, func(p *lbcore.PoolConfig) { p.SendProxy = 1 }, rawBackend(t, "a", func(_ int, c *rawConn) {
+		header, _ := c.r.ReadString('\n')
+		if _, err := c.request(); err == nil {
+			c.send("HTTP/1.1 403 Forbidden\r\n\r\n" + header)
+		}
+	}))
+	c := l.from("127.0.0.2")
+	c.send(get)
+	if _, body := c.response(t, "GET"); !strings.HasPrefix(body, "PROXY TCP4 127.0.0.2 127.0.0.1 ") {
+		t.Errorf("the service gets %q", body)
+	}
+}
+
+func TestASignInServiceMaySpeakHTTP2(t *testing.T) {
+	service := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		http.Error(w, r.Proto, http.StatusForbidden)
+	}))
+	service.Config.Protocols = new(http.Protocols)
+	service.Config.Protocols.SetUnencryptedHTTP2(true)
+	service.Start()
+	t.Cleanup(service.Close)
+	l := withSignIn(t, func(p *lbcore.PoolConfig) { p.Protocol = "h2" }, backendAt("a", service.Listener.Addr()))
+	for range 3 {
+		if _, body := l.expectStatus(t, 403, "www", "/", ""); body != "HTTP/2.0\n" {
+			t.Errorf("the service sees %q", body)
+		}
 	}
 }
 

@@ -16,8 +16,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
-// The simulation runs a real pool in fake time, with its checker, retryState and subrequests. Only the apps and the sockets
-// of an exchange are imitated. simcheck_linux_test.go has what must hold.
+// The simulation runs a real pool in fake time, with its checker and retryState. Only the apps, and the sockets and
+// the queue of an exchange, are imitated. simcheck_linux_test.go has what must hold.
 
 const (
 	simWait    = 3 * time.Second        // PoolConfig.RestartWait
@@ -200,8 +200,10 @@ func (s *sim) send(r *simRequest, b *Backend) (failureKind, error) {
 // exchange carries out the steps of a retryState, as a loop does.
 func (s *sim) exchange(r *simRequest, state retryState) {
 	p, tcp := s.pool, s.Clients == simTCP
-	p.countSubrequest()
 	state.slot = len(p.slots) - 1
+	p.mu.Lock()
+	p.slots[state.slot].retryWindow.request(p.proxy.engine.now())
+	p.mu.Unlock()
 	next := nextStep{pickResult: p.pickOutside(state.pickRequest)}
 	for {
 		if next.pause > 0 {
@@ -210,8 +212,16 @@ func (s *sim) exchange(r *simRequest, state retryState) {
 			next.pickResult = state.pickAfterPause(p.view.Load(), next.pause)
 			p.mu.Unlock()
 		}
-		if next.full {
-			next.pickResult = p.pickInTurn(context.Background(), state.pickRequest)
+		for until := s.now() + defaultQueueTimeout; next.full && s.now() < until; {
+			time.Sleep(time.Millisecond)
+			next.pickResult = p.pickOutside(state.pickRequest)
+		}
+		left := r.Began + s.Patience - s.now()
+		if s.Clients == simSignIn && left <= 0 { // forward_auth_timeout has passed
+			if next.reserved {
+				next.b.unreserve()
+			}
+			return
 		}
 		if next.b == nil {
 			if next.pause = state.pauseForBackend(p.view.Load()); next.pause > 0 {
@@ -221,7 +231,7 @@ func (s *sim) exchange(r *simRequest, state retryState) {
 		}
 		b, lease := next.b, newLease(next.pickResult)
 		r.Paused = state.pausedFor > 0
-		if left := !tcp && s.now() > r.Began+s.Patience; left && r.Paused && isAbandoned(!r.POST, s.Patience) {
+		if !tcp && left < 0 && r.Paused && isAbandoned(!r.POST, s.Patience) {
 			lease.Done(nil)
 			return
 		}
@@ -237,6 +247,7 @@ func (s *sim) exchange(r *simRequest, state retryState) {
 		p.mu.Lock()
 		next = state.afterFailure(v, b, failure{
 			kind: kind, err: err, sent: sent, repeatable: !r.POST && !tcp, replayable: true, pinned: state.sticksTo(b, v.cfg), tcp: tcp,
+			hurried: s.Clients == simSignIn && state.mustHurry(v.cfg, r.Began+s.Patience-s.now(), signInHedgeAfter(s.Patience)),
 		})
 		p.mu.Unlock()
 		b.recordFailure(b.outsideCounts(), &v.cfg.Outlier, kind, err, 0)
@@ -244,19 +255,6 @@ func (s *sim) exchange(r *simRequest, state retryState) {
 			return
 		}
 	}
-}
-
-func (s *sim) signIn(r *simRequest, state retryState) {
-	ctx, cancel := context.WithTimeout(context.Background(), s.Patience)
-	defer cancel()
-	sub := subrequest{pool: s.pool, retryState: state, hedgeAfter: min(s.Patience/2, maxSignInSilence)}
-	sub.send = func(_ context.Context, _ *poolView, b *Backend, _ []byte) (*subresponse, failureKind, error) {
-		if kind, err := s.send(r, b); err != nil {
-			return nil, kind, err
-		}
-		return &subresponse{status: 200}, 0, nil
-	}
-	sub.run(ctx)
 }
 
 func (s *sim) request(r *simRequest) {
@@ -270,11 +268,7 @@ func (s *sim) request(r *simRequest) {
 		state.preferred = s.backends[r.Own]
 	}
 	r.Began, r.States = s.now(), s.states()
-	if s.Clients == simSignIn {
-		s.signIn(r, state)
-	} else {
-		s.exchange(r, state)
-	}
+	s.exchange(r, state)
 	r.Ended = s.now()
 }
 
@@ -327,7 +321,6 @@ func (s *sim) play() (all []*simRequest) {
 		running.Go(func() { s.request(r) })
 	}
 	running.Wait()
-	time.Sleep(time.Second) // attempts that were overtaken end
 	s.pool.proxy.checks.stop()
 	synctest.Wait() // what they and the checks have written may now be read
 	return all

@@ -34,6 +34,7 @@ type transport struct {
 	h3     *h3.Client // the HTTP/3 connection that this transport stands for; nil: an ordinary connection
 	h2     *h2session // HTTP/2 on this connection; nil: another protocol
 	stream *h2stream  // nil: this is a connection, not a stream
+	sub    *subclient // nil unless the client is the proxy itself, with a subrequest
 
 	privateConns []*upstream // idle connections that serve this client only: see upstream.makePrivate
 }
@@ -78,6 +79,8 @@ func (c *client) write(buf []byte, last bool) int {
 		return c.writeStream(buf)
 	case c.via.tls != nil:
 		return c.writeTLS(buf, last)
+	case c.via.sub != nil:
+		return c.via.sub.collect(buf)
 	}
 	send := c.w.Write
 	if last {

@@ -344,7 +344,7 @@ func (u *upstream) drainPipe(p *loop.Pipe) (rest *loop.Pipe, ok bool) {
 
 // canSplice reports whether bytes can pass unchanged, because neither side uses TLS or is an HTTP/2 stream.
 func (x *exchange) canSplice() bool {
-	return x.c.via.tls == nil && x.c.via.stream == nil && x.up.tls == nil && x.up.stream == nil
+	return x.c.via.tls == nil && x.c.hasSocket() && x.up.tls == nil && x.up.stream == nil
 }
 
 // spliceResponse passes on a part of a large body through a pipe. ok is false if the body must be copied.

@@ -56,9 +56,6 @@ func (c *frontendChecker) forwardAuth(raw *rawFilter) *route.ForwardAuth {
 		return nil
 	}
 	c.ownPool(t)
-	if slices.ContainsFunc(c.cfg.Pools, func(p Pool) bool { return p.Name == t.V && (p.SendProxy != 0 || p.Protocol == "h2") }) {
-		c.add(t.At, fmt.Sprintf("the pool %q uses send_proxy or HTTP/2, and a sign-in service is asked in plain HTTP/1.1", t.V), "give the service a pool without them")
-	}
 	return &route.ForwardAuth{Pool: t.V, Path: raw.ForwardAuthPath.V, Headers: words(raw.ForwardAuthHeaders), Timeout: raw.ForwardAuthTimeout.V}
 }
 

@@ -43,8 +43,6 @@ func (c *checker) labels(raw *rawConfig) settings.Labels {
 			c.add(t.At, fmt.Sprintf("%q is not a host and a pool", t.V), `for the address http://authelia:9091/api/verify write "authelia=signin"`)
 		case i < 0 && !c.partial:
 			c.add(t.At, fmt.Sprintf("there is no pool %q", pool), fmt.Sprintf("add [pool.%s]", pool))
-		case i >= 0 && (c.cfg.Pools[i].SendProxy != 0 || c.cfg.Pools[i].Protocol == "h2"):
-			c.add(t.At, fmt.Sprintf("the pool %q uses send_proxy or HTTP/2, and a sign-in service is asked in plain HTTP/1.1", pool), "give the service a pool without them")
 		case l.ForwardAuth == nil:
 			l.ForwardAuth = map[string]string{strings.ToLower(host): pool}
 		default:
