@@ -42,7 +42,7 @@ func (x *exchange) dispatch() {
 			return
 		}
 	}
-	if x.pool.pool.waiting.Load() > 0 { // requests that are already queued come first
+	if x.pool.pool.queue.length.Load() > 0 { // requests that are already queued come first
 		x.enqueue()
 		return
 	}
@@ -90,9 +90,7 @@ func (x *exchange) redispatch(got pickResult) {
 		x.dispatchTo(got)
 		return
 	}
-	if got.reserved {
-		got.b.unreserve()
-	}
+	got.unreserve()
 	x.dropHedgedConn()
 	x.c.count().aborted.Add(1)
 	x.rec.setTermination(byClient, inConnect, "aborted")
@@ -172,15 +170,13 @@ func (x *exchange) attach(u *upstream) {
 // repeatable reports whether the request may be sent again although a backend may have received it.
 func (x *exchange) repeatable() bool { return x.effect == onlyReads && !x.hasBody }
 
-// closedBeforeRequest reports whether the backend closed a reused connection before the request arrived. It is called
-// after the backend's FIN, which acknowledges every byte that the backend had received. So if the whole request is
-// still unacknowledged, the backend never saw it. A reset carries no such proof.
+// closedBeforeRequest reports whether the backend closed a reused connection before a repeatable request arrived, so
+// that the request keeps its one repetition. It is called after the backend's FIN, which acknowledges every byte that the
+// backend had received by then. That proves nothing for a write: a server may close its sending side, and go on reading.
 func (x *exchange) closedBeforeRequest() bool {
 	u := x.up
-	if !u.reused || u.stream != nil || u.b.socket != "" || !x.replayable {
-		return false
-	}
-	return loop.Unacknowledged(int(u.fd)) >= x.toBackend.written
+	keptTCP := u.reused && u.stream == nil && u.b.socket == ""
+	return keptTCP && x.repeatable() && loop.Unacknowledged(int(u.fd)) >= x.toBackend.written
 }
 
 // userTimeout returns how long sent bytes may stay unacknowledged (TCP_USER_TIMEOUT). It is longer than the pool's

@@ -143,7 +143,7 @@ func (c *client) Ready(ev loop.Events) {
 	case ev&loop.Broken == 0:
 	case c.phase == phaseTunnel && !c.x.tunnel.clientDone:
 		c.readable, c.eof = true, true // the connection may have ended in order; the next read will tell
-	case c.phase == phaseBusy && c.x.queued.queue != nil && c.x.outlivesClient():
+	case c.phase == phaseBusy && c.x.queued != nil && c.x.outlivesClient():
 		// The queued request must survive. A client that closes with unread bytes, such as TLS session tickets, sends a
 		// reset although it did not mean to abort.
 		c.readable, c.eof = true, true

@@ -245,10 +245,7 @@ type worker struct {
 	freePipes  []*loop.Pipe    // unused pipes
 	scratch    []*Backend
 
-	queues      map[queueKey]*queue // requests that wait because all backends are at their MaxConn
-	paused      int                 // requests in a retryPause
-	wakePosted  atomic.Bool         // a call of serveQueues is posted and has not run yet
-	serveQueues func()              // the method value w.serveWaiting, stored so that posting it does not allocate
+	paused int // requests in a retryPause
 
 	tlsOut            []byte // ciphertext that TLS has produced and that is to be sent
 	handshakes        int    // the number of TLS handshakes under way with clients
@@ -298,9 +295,7 @@ func newWorker(l *loop.Loop, slot int, cfg Config, draining *atomic.Pointer[[]ne
 		activeHandshakes: make(map[*handshake]struct{}),
 		sessions:         make(map[*h2session]struct{}),
 		maxHandshakes:    maxHandshakes,
-		queues:           make(map[queueKey]*queue),
 	}
-	w.serveQueues = w.serveWaiting
 	w.idle.w, w.idle.changes = w, cfg.IdleChanges
 	return w
 }

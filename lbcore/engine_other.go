@@ -57,7 +57,7 @@ func (*engine) backendGone(*Backend)                 {}
 func (*engine) closeBackend(*Backend)                {}
 func (*engine) backendSuspect(*Backend)              {}
 func (*engine) freeWorker(*Backend)                  {}
-func (*engine) wakeQueues(*Pool)                     {}
+func (*engine) wakeQueue(*Pool)                      {}
 func (*engine) resumeFrontend(*frontend)             {}
 func (*engine) setAccepting(bool)                    {}
 func (*engine) memoryLow() bool                      { return false }

@@ -62,7 +62,7 @@ type requestState struct {
 
 	attempt
 	retryState
-	queued       queueEntry  // the request's place in the pool's queue, while all backends are at their MaxConn
+	queued       *queueEntry // the request's place in the pool's queue, while all backends are at their MaxConn
 	pause        *retryPause // nil unless the request is waiting for its next retry
 	signInPaused bool        // the request has waited for a sign-in service that restarts or hangs
 	hedgedConn   *upstream   // the earlier of two racing connection attempts: see hedge
@@ -218,8 +218,7 @@ func (x *exchange) armHalfClose() {
 	if x.halfCloseDeadline == 0 {
 		x.halfCloseDeadline = x.w.Now() + x.view.cfg.Timeouts.HalfClose
 	}
-	x.leftInQueue = x.leftInQueue || x.queued.queue != nil
-	x.deferInQueue()
+	x.leftInQueue = x.leftInQueue || x.queued != nil
 	if x.leftInQueue && x.outlivesClient() {
 		// Do not time the request out. That would free its slot in the backend's MaxConn while the app still works on
 		// it, so the next request would exceed the limit.

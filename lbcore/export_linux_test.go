@@ -358,7 +358,7 @@ func eachBackend(p *Proxy, f func(*Backend)) {
 	}
 }
 
-func Queued(p *Pool) int64 { return p.waiting.Load() }
+func Queued(p *Pool) int64 { return p.queue.length.Load() }
 
 // InUse reports whether the loops count a backend as up, which can be later than a snapshot does.
 func InUse(p *Pool, id string) bool {

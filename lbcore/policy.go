@@ -158,6 +158,13 @@ type pickResult struct {
 
 func (p pickResult) none() bool { return p.b == nil && !p.full }
 
+// unreserve gives back the place of a result that will not be used.
+func (p pickResult) unreserve() {
+	if p.reserved {
+		p.b.unreserve()
+	}
+}
+
 // pick returns a backend that was not tried and has room.
 func (v *poolView) pick(w pickRequest) pickResult {
 	if w.toBackup && len(v.spares) > 0 {

@@ -24,10 +24,8 @@ type Pool struct {
 	departures departures
 	failureLog logLimiter
 
-	waiting      atomic.Int64 // requests in the queues of all loops
-	deferred     atomic.Int64 // the waiting requests whose clients have given up; see queueKey
-	overtakes    atomic.Int64 // requests served in a row ahead of the deferred ones; see maxOvertakes
-	turnAt       atomic.Int64 // when a queued request last got a backend, by the clock of the loops
+	queue queue
+
 	ejectRefused atomic.Uint64
 	keepsShare   atomic.Bool   // see KeepShare
 	carriesTCP   atomic.Bool   // the pool has carried a TCP session, so using a backup could split the writes to a database
@@ -77,7 +75,6 @@ type poolView struct {
 type poolSlot struct {
 	requests, noBackend, retries    atomic.Uint64
 	queued, queueFull, queueTimeout atomic.Uint64
-	waiting                         atomic.Int64 // the requests in this loop's queues now
 	retriesRefused                  atomic.Uint64
 	sticky                          stickyCounts
 	retryWindow                     retryWindow // state of the retry budget; only this loop uses it
@@ -261,7 +258,7 @@ func (p *Pool) publish() {
 	p.view.Store(v)
 	p.outages.observe(len(v.avail) == 0, time.Now())
 	p.closeLost()
-	p.wakeQueues()
+	p.proxy.engine.wakeQueue(p)
 }
 
 // refresh publishes the pool's state, at once or after publishDelay. The checker calls it after a backend's state has
@@ -421,7 +418,7 @@ func (p *Pool) summary() PoolSnapshot {
 // totals returns the snapshot of the pool without its backends. p.mu is held.
 func (p *Pool) totals() PoolSnapshot {
 	v := p.view.Load()
-	s := PoolSnapshot{Name: p.name, Policy: p.cfg.Policy, Check: v.checkKind(), Up: len(v.avail) + len(v.avoided), Waiting: max(0, p.waiting.Load()), OnBackup: v.onBackups, Panic: v.panicMode}
+	s := PoolSnapshot{Name: p.name, Policy: p.cfg.Policy, Check: v.checkKind(), Up: len(v.avail) + len(v.avoided), Waiting: p.queue.length.Load(), OnBackup: v.onBackups, Panic: v.panicMode}
 	s.KeepPresent = p.cfg.KeepPresent
 	s.CloseOnDown, s.Failback, s.Present, s.InMaintenance = p.cfg.CloseOnDown, p.cfg.Failback, p.present.id, p.inMaintenance()
 	for i := range p.slots {
@@ -606,34 +603,7 @@ func (b *Backend) hasRoom() bool {
 // unreserve gives back the place that reserve took, and wakes the requests that wait for one.
 func (b *Backend) unreserve() {
 	b.reservations.Add(-1)
-	b.pool.wakeQueues()
-}
-
-// startWaiting counts one more queued request, or returns false if that would exceed limit. Deferred requests (see
-// queueKey) do not count toward limit, since they have a limit of their own.
-func (p *Pool) startWaiting(limit int) bool {
-	if p.waiting.Add(1)-p.deferred.Load() > int64(limit) {
-		p.stopWaiting()
-		return false
-	}
-	return true
-}
-
-// stopWaiting undoes startWaiting.
-func (p *Pool) stopWaiting() {
-	if p.waiting.Add(-1); p.onlyDeferredWait() {
-		p.wakeQueues()
-	}
-}
-
-func (p *Pool) onlyDeferredWait() bool { return p.waiting.Load() <= p.deferred.Load() }
-
-// wakeQueues makes every loop check whether its queued requests can now get a backend. Call it AFTER a backend has
-// gained room. A request adds itself to p.waiting BEFORE it looks for room one last time, so no wake-up is lost.
-func (p *Pool) wakeQueues() {
-	if p.waiting.Load() > 0 {
-		p.proxy.engine.wakeQueues(p)
-	}
+	b.pool.proxy.engine.wakeQueue(b.pool)
 }
 
 func (c *PoolConfig) checkMaxConn(bad func(string, ...any)) {

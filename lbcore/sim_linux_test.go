@@ -218,9 +218,7 @@ func (s *sim) exchange(r *simRequest, state retryState) {
 		}
 		left := r.Began + s.Patience - s.now()
 		if s.Clients == simSignIn && left <= 0 { // forward_auth_timeout has passed
-			if next.reserved {
-				next.b.unreserve()
-			}
+			next.unreserve()
 			return
 		}
 		if next.b == nil {

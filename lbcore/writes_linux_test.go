@@ -9,9 +9,10 @@ import (
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
-// The app ends a kept connection while the request is on its way. It cannot have read the request, so any method is sent again.
-func TestAWriteThatCrossesTheEndOfAKeptConnectionIsSentAgain(t *testing.T) {
-	for _, request := range []string{strings.Replace(get, "GET", "DELETE", 1), post(5)} {
+// The app closes its side of a kept connection while the request is on its way. It may still read the request, as Node
+// does after socket.end(), so only a request that just reads is sent again.
+func TestAWriteThatCrossesTheEndOfAKeptConnectionIsNotSentAgain(t *testing.T) {
+	for request, want := range map[string]int{get: 200, strings.Replace(get, "GET", "DELETE", 1): 502, post(5): 502} {
 		method, _, _ := strings.Cut(request, " ")
 		t.Run(method, func(t *testing.T) {
 			b, conns := heldBackend(t, "s1")
@@ -25,13 +26,13 @@ func TestAWriteThatCrossesTheEndOfAKeptConnectionIsSentAgain(t *testing.T) {
 			dropPackets(t, kept)
 			c.send(request)
 			testenv.Until(t, "the request is on its way", func() bool { return lbcore.Unacknowledged(l.Proxy) > 0 })
-			must(t, kept.Close())
+			must(t, kept.CloseWrite())
 			testenv.Until(t, "it is sent again, or has failed", func() bool { return len(conns) > 0 || c.readable() })
 			if len(conns) > 0 {
 				(<-conns).send(okResponse)
 			}
-			if resp, _ := c.response(t, method); resp.StatusCode != 200 {
-				t.Errorf("status %d, want 200", resp.StatusCode)
+			if resp, _ := c.response(t, method); resp.StatusCode != want {
+				t.Errorf("status %d, want %d", resp.StatusCode, want)
 			}
 		})
 	}
