@@ -195,14 +195,14 @@ func (x *exchange) idleConn(b *Backend) *upstream {
 		return nil
 	}
 	if x.pool.cfg.http2() {
-		if x.connAuth {
-			return nil // the client authenticates the connection itself, so it cannot share one with other clients
+		if x.needsOwnConnection() {
+			return nil
 		}
 		return x.w.openStream(b, x.pool.tls != nil)
 	}
 	for {
 		u := x.privateConn(b)
-		if u == nil && x.pool.cfg.SendProxy == 0 { // a connection with a PROXY header belongs to one client
+		if u == nil && x.pool.sharesConnections(b) {
 			u = x.w.popIdle(b)
 		}
 		if u != nil && (u.tls != nil) != (x.pool.tls != nil) { // a reload has turned TLS on or off since the connection was made
@@ -212,7 +212,8 @@ func (x *exchange) idleConn(b *Backend) *upstream {
 		if u != nil && !x.repeatable() && u.mayCloseSoon() {
 			return nil // do not try the other idle connections: they have been idle even longer
 		}
-		if u == nil || x.repeatable() || u.quiet() {
+		// A repeatable request saves the system call, unless the loop has already read something.
+		if u == nil || x.repeatable() && !x.w.Holds(int(u.fd)) || u.quiet() {
 			return u
 		}
 		u.closedWhileIdle()

@@ -47,6 +47,7 @@ type Backend struct {
 	falls             atomic.Pointer[falls]        // how often it went down; nil: its health has never changed
 	consecutive5xx    atomic.Int32                 // 5xx responses in a row, on all loops
 	consecutiveErrors atomic.Int32                 // errors in a row, on all loops
+	sentSurplus       atomic.Bool                  // see stopSharing
 	retired           atomic.Bool                  // it has left the pool, so no connection to it is kept
 	status            atomic.Pointer[healthStatus]
 
@@ -335,7 +336,7 @@ func (b *Backend) snapshot() BackendSnapshot {
 	}
 	s.Ejections, s.Spared, s.Full = b.ejections.Load(), b.spared(st), st.full
 	s.Suspect, s.StickyOnly = st.suspect, b.stickOnly.Load()
-	s.Busy = b.busy(st)
+	s.Busy, s.SentSurplus = b.busy(st), b.sentSurplus.Load()
 	f := b.fallsNow()
 	s.Falls, s.BadChecksWhenUp = f.count, f.failedWhenUp
 	s.Checks, s.BadChecks = b.checks.Load(), b.failedChecks.Load()
@@ -450,6 +451,7 @@ func (b *Backend) setMaintenance(on bool) {
 		return
 	}
 	b.status.Store(notChecked(time.Now()))
+	b.sentSurplus.Store(false)
 	b.maint.Store(false)
 	c.post(func() {
 		b.checking.health = health{}

@@ -449,6 +449,9 @@ type PoolConfig struct {
 	// MaxIdle bounds the idle connections kept per loop and backend, 1 to
 	// 10,000. 0 means 1000.
 	MaxIdle int
+	// CloseAfterResponse makes each connection to a backend serve one request only, unless the client authenticates on
+	// it by NTLM or Negotiate.
+	CloseAfterResponse bool
 
 	hashHeader string // Hash.Header in lower case
 }

@@ -63,6 +63,8 @@
 // # Guarantees
 //
 //   - A request is sent again only if no backend can have acted upon it, or if it only reads (RFC 9110, 9.2.1).
+//   - Queued requests go on in the order of their arrival, unless one must wait for a particular backend.
+//   - A backend connection on which bytes may be left over serves no other client.
 //   - A drain breaks nothing. It ends each connection after a response that says so, and never closes an idle one,
 //     since the client's next request may be on its way.
 //   - A request that two parsers could read differently is refused, and its connection is closed. An untidy message
@@ -126,6 +128,7 @@ package lbcore
 //	filter, filter_*    route it, and may refuse or answer it
 //	policy, queue       pick a backend, or wait until one has room
 //	attempt, upstream   send it on a new or a kept connection
+//	reuse               decides whether that connection may serve another client
 //	retry               decides what follows a failed attempt
 //	response, relay     pass the response and the bodies on
 //	tunnel              carries TCP and upgraded connections

@@ -238,6 +238,7 @@ type worker struct {
 	total, inFlight, tunnels atomic.Int64 // client connections: see ConnCounts
 
 	rbuf, wbuf []byte
+	surplus    [16]byte                   // see upstream.quiet
 	buffers    [len(bufferSizes)][][]byte // free buffers, by size
 	exchanges  []*exchange
 	streams    []*streamClient // free streams, for reuse

@@ -73,6 +73,7 @@ type requestState struct {
 	interim         int    // 1xx responses so far
 	gotResponseByte bool   // the backend has sent at least one byte of a response
 	responseStarted bool   // the head of the final response was passed on
+	dropped         droppedResponse
 
 	// To the client.
 	toClient          relay
@@ -295,8 +296,9 @@ func (x *exchange) end() {
 		wait = phaseUpload
 	}
 	if u := x.up; u != nil {
+		clean := x.endedCleanly()
 		x.up = nil
-		u.release(x.resp.KeepAlive && x.toBackend.done && !x.upstreamWriteClosed && !x.upstreamPending())
+		u.release(clean)
 	}
 	keep, next := x.keepAlive && x.toBackend.done, x.pipelined
 	mayBeSending := x.wantsKeepAlive // the client may be sending its next request already

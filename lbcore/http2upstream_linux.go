@@ -62,7 +62,7 @@ func (u *upstream) startHTTP2() {
 	v := t.open()
 	v.reserved, u.reserved = u.reserved, false
 	x.attach(v)
-	if x.connAuth {
+	if x.needsOwnConnection() {
 		v.makePrivate(x.c.conn())
 	}
 	t.wake()

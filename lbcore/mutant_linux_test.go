@@ -63,7 +63,7 @@ var exchangeMutants = []mutant{
 	{"a retry queues behind later requests", "queue.go", "w.prev.arrived > w.arrived", "false"},
 	{"a sticky user holds up the queue", "queue.go", "want.preferred == nil && ", ""},
 	{"a pause keeps its room in the loop", "attempt_linux.go", "x.w.paused--", ""},
-	{"a connection is kept in mid-upload", "exchange_linux.go", "resp.KeepAlive && x.toBackend.done", "resp.KeepAlive"},
+	{"a connection is kept in mid-upload", "reuse_linux.go", "resp.KeepAlive && x.toBackend.done", "resp.KeepAlive"},
 	{"one who leaves the queue cuts it", "queue.go", "q.link(w.prev, w.next)", "q.link(w.prev, nil)"},
 }
 

@@ -292,6 +292,11 @@ func (p *Pool) reconfigure(cfg PoolConfig) {
 	p.choosePolicies()
 	p.configureTLS()
 	p.publish()
+	if cfg.CloseAfterResponse { // the operator has dealt with them
+		for _, b := range p.backends {
+			b.sentSurplus.Store(false)
+		}
+	}
 }
 
 // close ends the pool. Its requests in flight still end, and its checks stop.

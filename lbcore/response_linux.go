@@ -141,6 +141,10 @@ func (x *exchange) forwardResponse(data []byte) {
 			x.failed(malformed, err)
 			return
 		}
+		if x.mayQuoteEarlierBody() {
+			x.repeatOnNewConnection()
+			return
+		}
 		x.toClient.live = x.treatsAsLive()
 		out = x.forwardResponseHead(out)
 		data = data[n:]
@@ -154,7 +158,10 @@ func (x *exchange) forwardResponse(data []byte) {
 	}
 	out, data, err := x.toClient.frame(out, data, x.up.readable)
 	if len(data) > 0 {
-		x.up.noReuse = true // the backend has sent bytes beyond the end of its response
+		if x.toClient.done && x.endedCleanly() && x.mayReuse(x.up) {
+			x.up.noteSurplus(data)
+		}
+		x.up.noReuse = true
 	}
 	if s := x.c.via.stream; s != nil {
 		x.toClient.passEnd(s.s)
@@ -224,6 +231,7 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 	x.pool.slots[x.w.slot].responses[class].Add(1)
 	if final {
 		x.responseStarted = true
+		x.compareWithDropped()
 		if !x.toBackend.pending() { // once a final response has begun, there is no retry, so the request can be freed
 			x.replayable = false
 			x.toBackend.free(x.w)

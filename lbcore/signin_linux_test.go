@@ -3,7 +3,6 @@ package lbcore_test
 import (
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -180,14 +179,8 @@ func TestASignInServiceGetsThePROXYHeaderOfItsClient(t *testing.T) {
 }
 
 func TestASignInServiceMaySpeakHTTP2(t *testing.T) {
-	service := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		http.Error(w, r.Proto, http.StatusForbidden)
-	}))
-	service.Config.Protocols = new(http.Protocols)
-	service.Config.Protocols.SetUnencryptedHTTP2(true)
-	service.Start()
-	t.Cleanup(service.Close)
-	l := withSignIn(t, func(p *lbcore.PoolConfig) { p.Protocol = "h2" }, backendAt("a", service.Listener.Addr()))
+	service := h2Backend(t, "a", func(w http.ResponseWriter, r *http.Request) { http.Error(w, r.Proto, http.StatusForbidden) })
+	l := withSignIn(t, func(p *lbcore.PoolConfig) { p.Protocol = lbcore.ProtocolHTTP2 }, service)
 	for range 3 {
 		if _, body := l.expectStatus(t, 403, "www", "/", ""); body != "HTTP/2.0\n" {
 			t.Errorf("the service sees %q", body)

@@ -97,6 +97,10 @@ type BackendSnapshot struct {
 	InReserve bool // the backend is a backup that the pool does not need now, so it gets no requests even if it is up
 	Full      bool // the server refused the last check for having too many connections; with CloseOnDown it stays up
 
+	// SentSurplus says that the backend has sent bytes that no request had asked for. Each of its connections then serves
+	// one request only, as with CloseAfterResponse. Setting that, or a return from maintenance, clears this.
+	SentSurplus bool
+
 	Drain      bool // the backend is set to drain; State shows that only while the backend is healthy
 	StickyOnly bool // the backend gets only requests that stick to it, whatever its Weight is
 

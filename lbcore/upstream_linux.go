@@ -37,6 +37,7 @@ type upstream struct {
 	reserved           bool // the connection counts towards the backend's MaxConn, until release is called
 	connecting         bool
 	reused             bool
+	carriedBody        bool // its previous request had a body
 	readable, writable bool
 	eof                bool
 	noReuse            bool // must not be used again
@@ -200,13 +201,18 @@ func (u *upstream) release(ok bool) {
 	}
 	t := &x.pool.cfg.Timeouts
 	idle := &u.slot().conns.idle
-	// A connection that began with a PROXY header names one client, so it cannot serve others.
-	namesOneClient := u.owner == nil && x.pool.cfg.SendProxy != 0
-	ok = ok && !x.raw && !u.tlsPending() && !namesOneClient && (!u.readable || u.quiet())
-	if !ok || u.noReuse || u.eof || u.connecting || u.b.gone() {
+	switch {
+	case !ok || x.raw || u.noReuse || u.connecting || u.b.gone():
+		u.close()
+		return
+	case !x.mayReuse(u):
+		u.closeWithoutTimeWait()
+		return
+	case u.readable && !u.quiet() || u.eof:
 		u.close()
 		return
 	}
+	u.carriedBody = x.hasBody
 	if u.owner != nil {
 		u.waitForOwner()
 		return
@@ -229,16 +235,22 @@ func (u *upstream) abandon() {
 	u.release(false)
 }
 
-// quiet reports whether the connection has nothing to read. It asks the socket instead of trusting u.readable, because
-// an epoll event may be stale, or may not have arrived yet.
+// quiet reports whether a connection between two exchanges has nothing to read. If not, it must be closed. quiet asks
+// the socket instead of trusting u.readable, because an epoll event may be stale, or may not have arrived yet.
 func (u *upstream) quiet() bool {
+	n, buf := 0, u.w.surplus[:]
 	switch {
-	case u.stream != nil:
-		return !u.stream.s.Readable()
 	case u.tls != nil:
-		return u.quietTLS()
+		var err error
+		n, err = u.tls.receive(buf) // it consumes session tickets and key updates
+		u.readable = n > 0 || !errors.Is(err, errWouldBlock)
+	case u.w.Holds(int(u.fd)) || !loop.Quiet(int(u.fd)):
+		n, _ = u.w.Receive(int(u.fd), buf)
+		u.readable = true
+	default:
+		u.readable = false
 	}
-	u.readable = u.w.Holds(int(u.fd)) || !loop.Quiet(int(u.fd))
+	u.noteSurplus(buf[:n])
 	return !u.readable
 }
 
@@ -348,7 +360,7 @@ func (u *upstream) Ready(ev loop.Events) {
 	case x == nil:
 		// The only news on an idle connection is that it has ended. But the event may be stale, and be about bytes that
 		// have been read since.
-		if u.eof || u.readable && !u.quiet() {
+		if u.readable && !u.quiet() || u.eof {
 			u.closedWhileIdle()
 		}
 		return
@@ -657,12 +669,4 @@ func (u *upstream) closeWrite() bool {
 	}
 	u.w.CloseWrite(int(u.fd))
 	return true
-}
-
-// quietTLS implements upstream.quiet for a connection with TLS. It consumes session tickets and key updates, which do
-// not count as something to read.
-func (u *upstream) quietTLS() bool {
-	n, err := u.tls.receive(u.w.rbuf[:1])
-	u.readable = n > 0 || !errors.Is(err, errWouldBlock)
-	return !u.readable
 }

@@ -90,6 +90,12 @@ func TestAFullServerIsTroubleAlthoughItIsUp(t *testing.T) {
 	says(t, fmt.Sprint(story), "turns new clients away", "!Nothing is wrong")
 }
 
+func TestABackendThatSentSurplusBytesIsTrouble(t *testing.T) {
+	c := pair()
+	c.Nodes[0].Status.Pools[0].Backends = []status.Backend{{ID: "app1", State: "up", SentSurplus: true}}
+	says(t, advice(c), "Bad:true", "app1 of pool web sent bytes that no request had asked for", "close_after_response")
+}
+
 func TestABackupThatCannotCheckTheWriterIsNoSpare(t *testing.T) {
 	c := pair()
 	says(t, advice(c), "!No spare")

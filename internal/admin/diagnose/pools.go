@@ -42,6 +42,7 @@ type pool struct {
 	inMaint           []string // the paused ones that are in maintenance
 	zeroWeight        []string // the paused ones that are up, but have the weight 0
 	full              []string // up, but with too many connections
+	surplus           []string // they have sent bytes that no request had asked for
 	reasons           []string // why backends are down, without repetitions
 	expected, missing int
 	minimum, mostUp   int    // its min_backends, and the most backends that a balancer sees up
@@ -187,6 +188,9 @@ func (f *finder) poolsOf() (all []*pool) {
 				if b.State == status.BackendUp && b.Full && !slices.Contains(p.full, key[1]) {
 					p.full = append(p.full, key[1])
 				}
+				if b.SentSurplus && !slices.Contains(p.surplus, key[1]) {
+					p.surplus = append(p.surplus, key[1])
+				}
 				if p.undo == "" && b.ServiceState() != status.BackendUp {
 					p.undo = restoreCommand(&b, p.name+"/"+key[1])
 				}
@@ -262,6 +266,10 @@ func (f *finder) backends() {
 		if len(p.full) > 0 {
 			what := fmt.Sprintf("%s of pool %s has too many connections: it keeps its sessions, but turns new clients away.", p.full[0], p.name)
 			add(Trouble{ID: "backend-full", Bad: true, Pool: p.name, What: what, Do: "end idle sessions on that server, or raise its max_connections"})
+		}
+		if len(p.surplus) > 0 {
+			what := fmt.Sprintf("%s of pool %s sent bytes that no request had asked for. They may have reached another client, so each request now gets a new connection.", names(p.surplus), p.name)
+			add(Trouble{ID: "backend-surplus", Bad: true, Pool: p.name, What: what, Do: "set close_after_response = true in the pool until the app is corrected"})
 		}
 		if failing := p.failing(); len(failing) > 0 && len(notes) < maxPools {
 			what := fmt.Sprintf("%s of pool %s %s requests fail.", names(failing), p.name, phrase.Either(len(failing) == 1, "is up, but most of its", "are up, but most of their"))

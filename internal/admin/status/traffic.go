@@ -158,6 +158,7 @@ type Backend struct {
 	Avoided      bool           `json:"avoided,omitempty"`      // it is suspect, and others get the new requests that do not stick to it
 	Busy         bool           `json:"busy,omitempty"`         // it is down, but answers; this balancer's requests may be the cause
 	Full         bool           `json:"full,omitempty"`         // its last check found too many connections
+	SentSurplus  bool           `json:"sent_surplus,omitempty"` // it has sent bytes that no request had asked for, so its connections are not reused
 	Current      int64          `json:"current"`                // running requests
 	Requests     uint64         `json:"requests"`
 	Errors       uint64         `json:"errors"`

@@ -29,6 +29,8 @@ type Pool struct {
 	MaxIdle        int           `json:"max_idle" toml:"max_idle" default:"1000" min:"1" max:"10000"` // unused connections, for each event loop and backend
 	Retries        int           `json:"retries" toml:"retries" default:"2" min:"0" max:"10"`         // on other backends, for requests that a backend certainly has not received
 
+	CloseAfterResponse bool `json:"close_after_response,omitempty" toml:"close_after_response" default:"false"` // each connection serves one request
+
 	OneBackup   bool `json:"one_backup,omitempty" toml:"one_backup" default:"false"` // while no other backend is up, only the first backup gets requests
 	CloseOnDown bool `json:"close_on_down,omitempty"`                                // close the connections to a backend that goes down
 

@@ -106,6 +106,7 @@ func (c *coder) backend(b, before *status.Backend) {
 	c.flag(&b.Backup)
 	c.flag(&b.Spared)
 	c.flag(&b.Full)
+	c.flag(&b.SentSurplus)
 	c.flag(&b.Suspect)
 	c.flag(&b.Avoided)
 	c.flag(&b.Busy)

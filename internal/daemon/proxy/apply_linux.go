@@ -54,7 +54,7 @@ func poolConfigs(pools []settings.Pool) ([]lbcore.PoolConfig, error) {
 			MaxConn: p.MaxConn, Queue: new(p.Queue), QueueTimeout: p.QueueTimeout,
 			Timeouts: lbcore.PoolTimeouts(p.PoolTimeouts),
 			Retries:  new(p.Retries),
-			MaxIdle:  p.MaxIdle,
+			MaxIdle:  p.MaxIdle, CloseAfterResponse: p.CloseAfterResponse,
 			Check: lbcore.CheckConfig{
 				Question: p.Check.Question, TLS: checkTLS, Plain: p.Check.Plain,
 				Interval: p.Check.Interval, Jitter: p.Check.Jitter, Timeout: p.Check.Timeout, Rise: p.Check.Rise, Fall: p.Check.Fall,
