@@ -100,6 +100,7 @@ func (b *builder) haproxy(files []draft.Source) error {
 	for _, p := range b.proxies {
 		b.proxy(p)
 	}
+	b.closeConnections()
 	for at, v := range b.ruled {
 		b.Record(at, v.became, v.note)
 	}

@@ -265,7 +265,7 @@ func (b *builder) proxyLine(p *proxy, d directive) (became report.Verdict, note 
 		}
 		return report.Left, "Tandem has no equivalent"
 	case "http-reuse":
-		return phrase.Either(arg(1) == "never", report.Left, report.Taken), "connections to backends are reused"
+		return p.httpReuse(d)
 	case "use-server", "compression", "filter":
 		return report.Left, "Tandem has no equivalent"
 	case "cookie", "appsession": // older than stick tables
@@ -533,15 +533,13 @@ func (p *proxy) option(d directive, what string) (report.Verdict, string) {
 		return report.Taken, "all backups serve at once"
 	case "http-buffer-request":
 		return report.Changed, "a request goes to its server as it arrives, and not when its body is complete"
-	case "http-server-close":
-		return report.Changed, "connections to servers are kept for further requests"
 	case "redispatch", "http-keep-alive", "tcp-smart-accept", "splice-auto", "splice-request", "splice-response", "dontlognull",
 		"httplog", "tcplog", "http-pretend-keepalive", "clitcpka", "srvtcpka", "tcpka", "log-health-checks", "dontlog-normal", "log-separate-errors",
 		"prefer-last-server", "nolinger", "abortonclose", "contstats", "socket-stats", "tcp-smart-connect", "logasap", "http-no-delay", "http-use-htx":
 		return report.Taken, "this is always the case, or needs no setting"
 	}
-	if what == "httpclose" || what == "forceclose" {
-		return report.Changed, "connections are kept for further requests"
+	if slices.Contains(closingOptions, what) {
+		return p.closingOption(d)
 	}
 	return report.Left, "there is no such option"
 }

@@ -327,7 +327,9 @@ func (b *builder) serverOption(s *server, word, next string) (n int, why string)
 	case "resolvers", "init-addr", "resolve-prefer", "resolve-opts", "resolve-net": // see server
 	case "socks4":
 		return 2, "Tandem does not connect through a SOCKS proxy"
-	case "observe", "error-limit", "on-error", "id", "minconn", "pool-max-conn", "pool-purge-delay", "pool-low-conn", "max-reuse", "track", "source", "agent-port",
+	case "pool-max-conn", "pool-purge-delay", "max-reuse":
+		s.idleOption(word, next)
+	case "observe", "error-limit", "on-error", "id", "minconn", "pool-low-conn", "track", "source", "agent-port",
 		"agent-inter", "agent-addr", "addr", "maxqueue", "log-proto", "tcp-ut", "namespace", "redir", "check-alpn", "check-proto":
 		s.lose(word, word+" is not supported")
 	default:
