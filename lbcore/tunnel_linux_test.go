@@ -1010,3 +1010,25 @@ func TestChecksSendAPROXYHeader(t *testing.T) {
 		}) // newTestbed waits until the backend is up
 	}
 }
+
+// Some servers add framing fields to every response.
+func TestA101WithFramingFieldsOpensATunnel(t *testing.T) {
+	const upgrade = "Connection: upgrade\r\nUpgrade: websocket\r\n"
+	for _, field := range []string{"Transfer-Encoding: chunked", "Content-Length: 2"} {
+		c := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+			if _, err := c.request(); err == nil {
+				c.send("HTTP/1.1 101 Switching Protocols\r\n" + field + "\r\n" + upgrade + "\r\nfirst ")
+				_, _ = io.Copy(c, c.r)
+			}
+		}))).dial()
+		c.send("GET / HTTP/1.1\r\nHost: x\r\n" + upgrade + "\r\n")
+		if resp, _ := c.response(t, "GET"); resp.StatusCode != 101 {
+			t.Fatalf("%s: %s", field, resp.Status)
+		}
+		c.send("second")
+		must(t, c.CloseWrite())
+		if got := c.ended(t); got != "first second" {
+			t.Errorf("%s: the tunnel has carried %q", field, got)
+		}
+	}
+}

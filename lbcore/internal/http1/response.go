@@ -182,6 +182,9 @@ func (r *Response) statusLine(b []byte) (done bool, c code) {
 func (r *Response) finish(asked RequestInfo) code {
 	r.Reason = r.buf[r.reason.start:r.reason.end]
 	body, c := r.framing(r.Minor)
+	if r.Status == 101 { // the new protocol follows the head, whatever its fields say (RFC 9112, 6.3)
+		body, c = Body{}, ok
+	}
 	if c != ok {
 		return c
 	}
@@ -190,8 +193,7 @@ func (r *Response) finish(asked RequestInfo) code {
 	}
 	if r.Status == 101 {
 		r.Upgrade = r.protocols()
-		framed := body.Kind == Chunked || body.Length > 0
-		if r.Minor == 0 || framed || len(r.Upgrade) == 0 || !among(r.Upgrade, asked.Upgrade) {
+		if r.Minor == 0 || len(r.Upgrade) == 0 || !among(r.Upgrade, asked.Upgrade) {
 			return switching
 		}
 	}

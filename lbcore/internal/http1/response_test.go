@@ -31,8 +31,6 @@ var badResponses = []struct{ section, in, reason string }{
 	{"9110 15.2.2 other version", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: foo/1\r\n\r\n", "switching-protocols"},
 	{"9110 15.2.2 two lines", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\nUpgrade: websocket\r\n\r\n", "switching-protocols"},
 	{"9110 7.8 HTTP/1.0", "HTTP/1.0 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n", "switching-protocols"},
-	{"9110 8.6 101 with content", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\nContent-Length: 2\r\n\r\n", "switching-protocols"},
-	{"6.1 101 chunked", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\nTransfer-Encoding: chunked\r\n\r\n", "switching-protocols"},
 	{"4", "<html>\r\n", "status-line"},
 	{"5.1", response("Transfer-Encoding\t: chunked\r\n"), "space-before-colon"},
 	{"5.1", response("A B : c\r\n"), "space-before-colon"},
