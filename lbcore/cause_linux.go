@@ -21,14 +21,16 @@ func (x *exchange) causeOf(kind failureKind, err error) string {
 	u := x.up
 	_, isErrno := err.(syscall.Errno)
 	switch {
+	case kind == serverTimeout && u.tls != nil && u.tls.renegotiating:
+		return fmt.Sprintf("it did not finish the TLS renegotiation that it asked for; server_timeout is %v", x.serverTimeout())
 	case kind == serverTimeout:
 		return fmt.Sprintf("server_timeout is %v", x.serverTimeout())
 	case kind != connClosed && kind != malformed, !isErrno && err != errEnded:
 		return ""
+	case u.tlsFailure() != nil:
+		return laterTLSCause(u.tlsFailure())
 	case u.stream != nil && u.stream.whyEnded() != "":
 		return u.stream.whyEnded()
-	case u.tls != nil && u.tls.alert != nil:
-		return "it ended TLS with an alert: " + u.tls.alert.Error()
 	case kind == malformed:
 		return err.Error() + " in the middle of it, as when a worker dies"
 	case u.reused:
@@ -37,6 +39,17 @@ func (x *exchange) causeOf(kind failureKind, err error) string {
 		return err.Error() + "; it has never responded, so its port may expect TLS, or its workers may die"
 	}
 	return err.Error() + ", as when a worker dies"
+}
+
+// tlsFailure returns why TLS has failed after the handshake on the connection that carries u, or nil.
+func (u *upstream) tlsFailure() error {
+	if u.stream != nil {
+		u = u.stream.conn.u
+	}
+	if u.tls == nil {
+		return nil
+	}
+	return u.tls.failure
 }
 
 // hasResponded reports whether the backend has ever given a request a valid response.

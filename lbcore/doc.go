@@ -94,9 +94,9 @@
 //   - A client may close its sending side while it waits, as tools such as `nc` do. It then waits for at most
 //     [FrontendTimeouts].HalfClose. After that, its request counts as aborted, and the backend's connection is
 //     closed. A reset aborts at once.
-//   - A client or backend may end its TLS connection without close_notify. In a tunnel, or if the framing shows
-//     that the message is whole, this is an orderly end. But if only the end of the backend's connection marks
-//     the end of a body, that body counts as cut off (RFC 9112, 9.8).
+//   - A client or backend may end its TLS connection without close_notify. This is an orderly end, as without TLS,
+//     also of a body that has no length. A reset, or an end in the middle of a TLS record, is not.
+//   - A backend with TLS 1.2 may renegotiate, except with HTTP/2. A client may not.
 //   - Trailers of a response are passed on, and those of a request to a backend that speaks HTTP/2. They are dropped
 //     if the client speaks HTTP/1.0, or if it speaks HTTP/1.1 and the response has a Content-Length. A body that ends
 //     with the backend's connection is framed as chunked for HTTP/1.1 clients.

@@ -347,6 +347,9 @@ func newTLSClient(c *BackendTLS, protocol string) *tlsClient {
 		MinVersion: max(c.MinVersion, tls.VersionTLS12), InsecureSkipVerify: c.Unverified,
 		NextProtos: []string{protocol}, ClientSessionCache: tls.NewLRUClientSessionCache(keptSessions),
 	}
+	if protocol != alpnHTTP2 { // RFC 9113, 9.2.1
+		cfg.Renegotiation = tls.RenegotiateFreelyAsClient
+	}
 	if c.AnyName && !c.Unverified { // crypto/tls cannot verify a chain without a name
 		cfg.InsecureSkipVerify = true
 		cfg.VerifyConnection = func(s tls.ConnectionState) error { return verifyBackend(s.PeerCertificates, cfg.RootCAs, "") }
@@ -377,7 +380,7 @@ func (t *tlsClient) config(b *Backend, raw bool) *tls.Config {
 		}
 	}
 	if raw {
-		cfg.NextProtos = nil
+		cfg.NextProtos, cfg.Renegotiation = nil, tls.RenegotiateFreelyAsClient
 	}
 	return cfg
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"slices"
 	"strings"
 	"syscall"
@@ -75,6 +76,35 @@ func tlsCause(err error) string {
 	}
 	return ""
 }
+
+// laterTLSCause says why TLS with a backend has failed after the first handshake.
+func laterTLSCause(err error) string {
+	_, inRenegotiation := errors.AsType[renegotiationError](err)
+	op, _ := errors.AsType[*net.OpError](err)
+	alerted := op != nil && op.Op == "remote error"
+	switch {
+	case inRenegotiation && alerted:
+		return "it asked for a TLS renegotiation, and ended that with an alert: " + op.Err.Error() +
+			"; it may want a client certificate, or another one (see certificate)"
+	case inRenegotiation:
+		return "it asked for a TLS renegotiation, which failed: " + err.Error()
+	case alerted: // in TLS 1.3, the alert about a missing client certificate comes only now
+		return "it ended TLS with an alert: " + op.Err.Error()
+	case isAlert(err, alertNoRenegotiation):
+		return "it asked for a TLS renegotiation, which HTTP/2 forbids; remove protocol from the pool"
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		return "connection ended in the middle of a TLS record, as when a worker dies"
+	}
+	return "it broke the rules of TLS: " + err.Error()
+}
+
+// renegotiationError is the error of a renegotiation that has failed.
+type renegotiationError struct{ error }
+
+func (e renegotiationError) Unwrap() error { return e.error }
+
+// alertNoRenegotiation is a client's refusal to renegotiate (RFC 5246, 7.2.2).
+const alertNoRenegotiation tls.AlertError = 100
 
 // oldVersionText is part of the error message of crypto/tls for a server that answers with too old a version. That
 // error has no type to test for.

@@ -1,7 +1,6 @@
 package lbcore
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -246,10 +245,12 @@ type tlsConn struct {
 
 	drained         bool // the socket had no more bytes, and no event has come since
 	hungUp          bool // an event has reported the end of the connection, which must still be read
-	truncated       bool // the connection ended without the peer's close_notify
+	wasReset        bool // a write has met the peer's reset, which the kernel reports only once
+	renegotiating   bool // the handshake under way is not the first one
 	closeNotifySent bool // we have sent the end of our stream (close_notify)
 
-	alert error // the TLS alert with which a backend ended the connection after the handshake; nil: there was none
+	gate    *recordGate // nil: the peer may not renegotiate
+	failure error       // why TLS with a backend has failed after the first handshake; nil: it has not
 
 	ciphertext []byte // encrypted bytes for the socket, which has taken ciphertext[:written] so far
 	written    int
@@ -269,6 +270,16 @@ var errWouldBlock net.Error = wouldBlock{}
 
 // Read implements net.Conn.
 func (s *tlsConn) Read(p []byte) (int, error) {
+	switch {
+	case s.gate == nil:
+		return s.readSocket(p)
+	case s.renegotiating && s.gate.finished():
+		return 0, errWouldBlock // the loop reads what follows
+	}
+	return s.gate.read(p, s.handshake != nil, s.readSocket)
+}
+
+func (s *tlsConn) readSocket(p []byte) (int, error) {
 	if s.handshake != nil {
 		return s.handshake.read(p)
 	}
@@ -282,8 +293,9 @@ func (s *tlsConn) Read(p []byte) (int, error) {
 		return 0, errWouldBlock
 	case errno != 0:
 		return 0, errno
+	case n == 0 && s.wasReset:
+		return 0, unix.ECONNRESET
 	case n == 0:
-		s.truncated = true // crypto/tls does not read after close_notify, so none has come
 		return 0, io.EOF
 	}
 	s.drained = n < len(p) && !s.hungUp
@@ -328,7 +340,7 @@ func (s *tlsConn) onEvent(ev loop.Events) {
 }
 
 // receive fills buf with the bytes that have come. err is errWouldBlock, or the reason why the connection has ended:
-// io.EOF if it ended in order. The next call returns that reason again.
+// io.EOF if it ended between two records, with or without close_notify. The next call returns that reason again.
 func (s *tlsConn) receive(buf []byte) (n int, err error) {
 	for n < len(buf) && err == nil {
 		var k int
@@ -379,8 +391,8 @@ func (s *tlsConn) closeNotify() {
 	}
 }
 
-// pending reports whether encrypted bytes wait for the socket.
-func (s *tlsConn) pending() bool { return s.written < len(s.ciphertext) }
+// pending reports whether encrypted bytes wait for the socket, or a renegotiation has it. Nothing more can be sent then.
+func (s *tlsConn) pending() bool { return s.written < len(s.ciphertext) || s.renegotiating }
 
 // push sends the bytes that crypto/tls has just encrypted. The part that the socket does not take waits in
 // s.ciphertext.
@@ -404,7 +416,7 @@ func (s *tlsConn) push(last bool) (broken bool) {
 
 // flush sends the bytes that wait.
 func (s *tlsConn) flush() (broken bool) {
-	if !s.pending() {
+	if s.written == len(s.ciphertext) {
 		return false
 	}
 	n, broken := s.write(s.ciphertext[s.written:], s.closeNotifySent)
@@ -420,6 +432,7 @@ func (s *tlsConn) write(out []byte, last bool) (n int, broken bool) {
 		send = s.w.WriteLast
 	}
 	n, errno := send(int(s.fd), out)
+	s.wasReset = s.wasReset || errno == unix.ECONNRESET
 	return n, errno != 0 && errno != unix.EAGAIN
 }
 
@@ -448,6 +461,11 @@ type handshake struct {
 // startHandshake runs the handshake of s in a new goroutine, and then calls done on the loop. first has the bytes that
 // the loop has already read.
 func (w *worker) startHandshake(s *tlsConn, first []byte, done func(error)) {
+	w.runHandshake(s, first, s.conn.Handshake, done)
+}
+
+// runHandshake is startHandshake for a handshake that run makes.
+func (w *worker) runHandshake(s *tlsConn, first []byte, run func() error, done func(error)) {
 	h := &handshake{s: s, first: append([]byte(nil), first...), wake: make(chan struct{}, 1)}
 	s.handshake = h
 	if w.handshakesStopped { // stopHandshakes waits for the goroutines, so none may begin
@@ -461,7 +479,7 @@ func (w *worker) startHandshake(s *tlsConn, first []byte, done func(error)) {
 	w.activeHandshakes[h] = struct{}{}
 	w.handshakeGroup.Go(func() {
 		growStack()
-		err := h.tail.explain(s.conn.HandshakeContext(context.Background()))
+		err := h.tail.explain(run())
 		h.acknowledge()
 		w.Post(func() {
 			delete(w.activeHandshakes, h)

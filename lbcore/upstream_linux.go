@@ -4,7 +4,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
-	"net"
 	"slices"
 	"syscall"
 	"time"
@@ -242,8 +241,8 @@ func (u *upstream) quiet() bool {
 	switch {
 	case u.tls != nil:
 		var err error
-		n, err = u.tls.receive(buf) // it consumes session tickets and key updates
-		u.readable = n > 0 || !errors.Is(err, errWouldBlock)
+		n, err = u.receiveTLS(buf) // it consumes session tickets and key updates
+		u.readable = n > 0 || err != errWouldBlock
 	case u.w.Holds(int(u.fd)) || !loop.Quiet(int(u.fd)):
 		n, _ = u.w.Receive(int(u.fd), buf)
 		u.readable = true
@@ -341,11 +340,12 @@ func (u *upstream) Ready(ev loop.Events) {
 		u.eof = true
 	}
 	if s := u.tls; s != nil {
+		s.onEvent(ev)
 		if s.handshake != nil {
 			s.handshake.signal()
 			return
 		}
-		s.onEvent(ev)
+		u.readable = u.readable || s.gate.atHandshake()
 	}
 	if u.h2 != nil {
 		u.h2.pump()
@@ -544,8 +544,12 @@ func (u *upstream) connected() {
 		u.ready()
 		return
 	}
+	cfg := t.config(u.b, x.raw)
 	u.tls = &tlsConn{w: u.w, fd: u.fd}
-	u.tls.conn = tls.Client(u.tls, t.config(u.b, x.raw))
+	u.tls.conn = tls.Client(u.tls, cfg)
+	if cfg.Renegotiation != tls.RenegotiateNever {
+		u.tls.gate = new(recordGate)
+	}
 	u.w.startHandshake(u.tls, nil, u.handshakeDone)
 }
 
@@ -600,7 +604,7 @@ func (u *upstream) closeTLS() bool {
 
 // readTLS implements upstream.read for a connection with TLS.
 func (u *upstream) readTLS(buf []byte) (n int, ok bool, errno syscall.Errno) {
-	n, err := u.tls.receive(buf)
+	n, err := u.receiveTLS(buf)
 	if n > 0 {
 		if errors.Is(err, errWouldBlock) {
 			u.readable = false
@@ -608,20 +612,19 @@ func (u *upstream) readTLS(buf []byte) (n int, ok bool, errno syscall.Errno) {
 		u.countIn(n)
 		return n, true, 0
 	}
-	inTunnel := u.x != nil && u.x.tunnel.open
 	switch {
+	case u.tls.failure != nil:
 	case errors.Is(err, errWouldBlock):
 		u.readable = false
 		return 0, false, 0
-	case errors.Is(err, io.EOF) && (!u.tls.truncated || inTunnel): // many servers leave out close_notify
+	case errors.Is(err, io.EOF): // many servers leave out close_notify
 		return 0, true, 0
 	}
-	// Keep the backend's alert. In TLS 1.3, the alert about a missing client certificate comes only after the
-	// handshake.
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
-		u.tls.alert = op.Err
+	if _, ofTCP := err.(syscall.Errno); ofTCP {
+		return 0, true, unix.ECONNRESET
 	}
-	return 0, true, unix.ECONNRESET
+	u.tls.failure = err
+	return 0, true, unix.EPROTO
 }
 
 // writeTLS implements upstream.write for a connection with TLS. It may take up to one tlsChunk more than the socket

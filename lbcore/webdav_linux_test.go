@@ -52,9 +52,22 @@ func output(t *testing.T, dir, name string, args ...string) string {
 // startApache serves WebDAV at /dav and a Subversion repository at /svn.
 func startApache(t *testing.T) string {
 	t.Helper()
-	const program = "/usr/sbin/apache2"
 	if _, err := os.Stat("/usr/lib/apache2/modules/mod_dav_svn.so"); err != nil {
 		testenv.Missing(t, "Apache: apt-get install apache2-bin libapache2-mod-svn")
+	}
+	return runApache(t, func(dir, addr string) string {
+		must(t, os.MkdirAll(filepath.Join(dir, "files", "dav"), 0o777))
+		output(t, dir, "svnadmin", "create", "repository")
+		return fmt.Sprintf(apacheConf, addr, dir)
+	})
+}
+
+// runApache starts Apache, and returns its address. prepare fills Apache's directory, and returns its configuration.
+func runApache(t *testing.T, prepare func(dir, addr string) string) string {
+	t.Helper()
+	const program = "/usr/sbin/apache2"
+	if _, err := os.Stat(program); err != nil {
+		testenv.Missing(t, "Apache: apt-get install apache2-bin")
 	}
 	dir, err := os.MkdirTemp("", "apache") // its workers cannot enter t.TempDir()
 	must(t, err)
@@ -62,9 +75,7 @@ func startApache(t *testing.T) string {
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	addr := free.Addr().String()
-	must(t, os.MkdirAll(filepath.Join(dir, "files", "dav"), 0o777))
-	must(t, os.WriteFile(filepath.Join(dir, "conf"), fmt.Appendf(nil, apacheConf, addr, dir), 0o644))
-	output(t, dir, "svnadmin", "create", "repository")
+	must(t, os.WriteFile(filepath.Join(dir, "conf"), []byte(prepare(dir, addr)), 0o644))
 	output(t, dir, "chmod", "-R", "a+rwX", ".")
 	free.Close()
 	server := exec.Command(program, "-d", dir, "-f", "conf", "-DFOREGROUND")

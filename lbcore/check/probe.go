@@ -114,11 +114,12 @@ func (a *Asker) dial(ctx context.Context, at endpoint, cfg *tls.Config) (net.Con
 	if cfg.ServerName == "" {
 		cfg.ServerName = at.tls
 	}
+	cfg.Renegotiation = tls.RenegotiateFreelyAsClient // Apache may ask for the client certificate in this way
 	switch {
 	case a.q.Kind != HTTP && a.q.Kind != GRPC: // ALPN is for HTTP
 		cfg.NextProtos = nil
 	case a.q.HTTP2:
-		cfg.NextProtos = []string{"h2"}
+		cfg.NextProtos, cfg.Renegotiation = []string{"h2"}, tls.RenegotiateNever // RFC 9113, 9.2.1
 	default:
 		cfg.NextProtos = []string{"http/1.1"}
 	}
