@@ -198,12 +198,12 @@ func (x *exchange) idleConn(b *Backend) *upstream {
 		if x.needsOwnConnection() {
 			return nil
 		}
-		return x.w.openStream(b, x.pool.tls != nil)
+		return x.w.openStream(b, x.pool.tls != nil, x.serverName())
 	}
 	for {
 		u := x.privateConn(b)
 		if u == nil && x.pool.sharesConnections(b) {
-			u = x.w.popIdle(b)
+			u = x.w.popIdle(b, x.serverName())
 		}
 		if u != nil && (u.tls != nil) != (x.pool.tls != nil) { // a reload has turned TLS on or off since the connection was made
 			u.close()

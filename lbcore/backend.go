@@ -296,6 +296,7 @@ func (b *Backend) recordFailure(n *backendCounts, outlier *OutlierConfig, kind f
 	ours := errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 	switch {
 	case ours, kind == unacked: // a late acknowledgement is only a suspicion, and not an error of the backend
+	case isHostError(err): // the client has chosen the name, so only checks can judge the backend
 	case isRefusal(err) && (b.failure.Load() != nil || b.status.Load().suspect):
 		// The backend's failure has already been reported. So skip outlier detection, for which all requests that fail
 		// in one outage count as one error.

@@ -181,14 +181,14 @@ func (v *poolView) checkOnce(ctx context.Context, b *Backend) error {
 	if cfg.Checker != nil {
 		return cfg.Checker.Check(ctx, b.addr)
 	}
-	asker := cfg.prober
+	asker, secure := cfg.prober, v.checkTLS.forCheck(b, cfg.Host)
 	if b.socket != "" {
-		return explainCheck(asker.AskSocket(ctx, b.socket, v.checkTLS.base()))
+		return explainCheck(asker.AskSocket(ctx, b.socket, secure.base()))
 	}
 	if port := uint16(b.checkPort.Load()); port != 0 {
 		asker = asker.At(port)
 	}
-	return explainCheck(v.checkTLS.check(ctx, asker, b))
+	return explainCheck(secure.check(ctx, asker, b))
 }
 
 // recordResult handles the result of a check, or of a request's connection attempt. For the latter, took is 0.

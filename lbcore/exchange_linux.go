@@ -51,6 +51,7 @@ type requestState struct {
 	headOnly, wantsKeepAlive bool
 	schemeNamed, namedHTTPS  bool // whether a trusted proxy has named the scheme, and whether it named https
 	minor                    int
+	hostName                 string // see serverName
 
 	// To the backend. While replayable is true, toBackend.out still holds all of the request that was read so far, so a
 	// retry can send it again.

@@ -57,6 +57,7 @@ func (u *upstream) startHTTP2() {
 	u.unlink()
 	u.w.Wheel.Stop(&u.timer)
 	u.setUserTimeout(x.pool.cfg.Timeouts.Server)
+	u.makeRoomForHTTP2(x.pool.cfg.MaxIdle)
 	conns := &u.slot().conns
 	conns.h2 = append(conns.h2, t)
 	v := t.open()
@@ -69,8 +70,11 @@ func (u *upstream) startHTTP2() {
 }
 
 // openStream returns a new stream on an existing connection to b, or nil.
-func (w *worker) openStream(b *Backend, secure bool) *upstream {
+func (w *worker) openStream(b *Backend, secure bool, serverName string) *upstream {
 	for _, t := range b.slots[w.slot].conns.h2 {
+		if t.u.serverName != serverName {
+			continue
+		}
 		if (t.u.tls != nil) != secure { // a reload has changed the pool's TLS setting since t was opened
 			continue
 		}

@@ -56,6 +56,7 @@ func (x *exchange) forward(buf []byte, n int) {
 			x.expectRequestTrailers()
 		}
 		x.key = x.hashKey(pool)
+		x.noteServerName(pool)
 	}
 	changes := x.requestChanges()
 	x.toBackend.out = x.appendHead(x.w.get(len(buf)+x.headGrowth()+changes.Len()), changes)

@@ -318,6 +318,9 @@ type BackendTLS struct {
 	Unverified bool
 	// AnyName accepts every certificate that RootCAs have signed, whichever names it has.
 	AnyName bool
+	// SNIFromHost makes each connection for HTTP requests ask for their host, and serve no other. A check asks for its
+	// Host, if it has one. Empty: all connections ask for the same name.
+	SNIFromHost SNIFromHost
 }
 
 // keptSessions is the size of a pool's cache of TLS sessions, which lets connections to its backends resume them.
@@ -326,6 +329,9 @@ const keptSessions = 1000
 func (c *BackendTLS) check(bad func(string, ...any)) {
 	if v := c.MinVersion; v != 0 && v != tls.VersionTLS12 && v != tls.VersionTLS13 {
 		bad("minimum version %s for backends: want TLS 1.2 or TLS 1.3", tls.VersionName(v))
+	}
+	if s := c.SNIFromHost; s != "" && s != SNISend && s != SNIVerify {
+		bad("SNI from the host %q: want %q or %q", s, SNISend, SNIVerify)
 	}
 	for _, id := range c.CipherSuites {
 		weak := slices.ContainsFunc(tls.InsecureCipherSuites(), func(s *tls.CipherSuite) bool { return s.ID == id })
@@ -336,7 +342,10 @@ func (c *BackendTLS) check(bad func(string, ...any)) {
 }
 
 // tlsClient has what handshakes with the backends of a pool need.
-type tlsClient struct{ cfg *tls.Config }
+type tlsClient struct {
+	cfg         *tls.Config
+	sniFromHost SNIFromHost
+}
 
 func newTLSClient(c *BackendTLS, protocol string) *tlsClient {
 	if c == nil {
@@ -354,7 +363,7 @@ func newTLSClient(c *BackendTLS, protocol string) *tlsClient {
 		cfg.InsecureSkipVerify = true
 		cfg.VerifyConnection = func(s tls.ConnectionState) error { return verifyBackend(s.PeerCertificates, cfg.RootCAs, "") }
 	}
-	return &tlsClient{cfg}
+	return &tlsClient{cfg, c.SNIFromHost}
 }
 
 // base returns the TLS configuration for health checks, or nil if the pool does not use TLS.

@@ -32,6 +32,7 @@ type upstream struct {
 	h2           *h2UpstreamConn   // HTTP/2 on this connection; nil: another protocol
 	stream       *h2UpstreamStream // nil: this is a connection, not a stream
 	owner        *client           // the only client that this connection may serve; nil: any
+	serverName   string            // the only host that this connection may serve; "": any
 
 	reserved           bool // the connection counts towards the backend's MaxConn, until release is called
 	connecting         bool
@@ -95,6 +96,7 @@ func (w *worker) connect(on pickResult, x *exchange) *upstream {
 	t := &x.pool.cfg.Timeouts
 	userTimeout := x.userTimeout()
 	u := &upstream{w: w, b: b, reserved: on.reserved, userTimeout: userTimeout, writable: true, dialedAt: w.Now()}
+	u.serverName = x.serverName()
 	err := u.dial(x)
 	u.count().conns.Add(1)
 	if err == errBacklogFull {
@@ -155,9 +157,12 @@ func (u *upstream) guard() {
 	}
 }
 
-// popIdle returns the connection to b that was used last, or nil.
-func (w *worker) popIdle(b *Backend) *upstream {
+// popIdle returns the connection to b that was used last of those for serverName, or nil.
+func (w *worker) popIdle(b *Backend, serverName string) *upstream {
 	u := b.slots[w.slot].conns.idle.first
+	for u != nil && u.serverName != serverName {
+		u = u.next
+	}
 	if u != nil {
 		u.reused = true
 	}
@@ -216,6 +221,7 @@ func (u *upstream) release(ok bool) {
 		u.waitForOwner()
 		return
 	}
+	u.makeRoom(idle, x.pool.cfg.MaxIdle)
 	if idle.n >= x.pool.cfg.MaxIdle || u.b.takeWorkerWanted() {
 		u.close()
 		return
@@ -294,6 +300,9 @@ func (u *upstream) leaveOwner() {
 // lead to any available backend of the request's pool.
 func (x *exchange) privateConn(b *Backend) *upstream {
 	for _, u := range x.c.conn().via.privateConns {
+		if u.serverName != x.serverName() {
+			continue
+		}
 		if u.b == b || b == nil && u.b.pool == x.targetPool && u.b.available() {
 			u.reused = true
 			return u
@@ -544,7 +553,7 @@ func (u *upstream) connected() {
 		u.ready()
 		return
 	}
-	cfg := t.config(u.b, x.raw)
+	cfg := t.configForName(u.b, x.raw, u.serverName)
 	u.tls = &tlsConn{w: u.w, fd: u.fd}
 	u.tls.conn = tls.Client(u.tls, cfg)
 	if cfg.Renegotiation != tls.RenegotiateNever {
@@ -577,7 +586,7 @@ func (u *upstream) handshakeDone(err error) {
 		err = errNoHTTP2
 	}
 	if err != nil {
-		u.failed(connectFailed, explainTLS(err))
+		u.failed(connectFailed, u.explainHandshake(err))
 	} else {
 		u.readable, u.writable = true, true
 		x.hedgeWon(u) // hedging may have begun during the handshake: see backendSuspect

@@ -89,6 +89,9 @@ func (c *checker) poolTLS(name string, raw *rawPoolTLS) *settings.PoolTLS {
 		c.warn(raw.Verify.At, fmt.Sprintf("the certificates of the backends of pool %s are not verified: a host that answers in place of a backend can read and change all requests", name), "give ca_file, and leave verify out")
 	}
 	c.verifyName(t, raw.VerifyName)
+	if t.SNIFromHost = raw.SNIFromHost.V; t.SNIFromHost == "verify" && !t.Verify && !raw.Verify.Bad {
+		c.add(raw.SNIFromHost.At, "with verify = false, no certificate is verified", `write sni_from_host = "send", or leave verify out`)
+	}
 	return t
 }
 
@@ -413,7 +416,7 @@ func (c *checker) checkTLS(raw *rawPoolCheck, p *Pool, ch *settings.Check) {
 		ch.TLS = &settings.PoolTLS{CAs: c.caCerts(raw.CAFile), MinVersion: tlsVersions["1.2"], Verify: true}
 	}
 	if ch.TLS.Verify = ch.TLS.Verify && raw.Verify.V; raw.ServerName.Set {
-		ch.TLS.ServerName = raw.ServerName.V
+		ch.TLS.ServerName, ch.TLS.SNIFromHost = raw.ServerName.V, ""
 	}
 	c.verifyName(ch.TLS, raw.VerifyName)
 }

@@ -45,3 +45,20 @@ func TestAPoolMayNameOlderCiphers(t *testing.T) {
 		}
 	}
 }
+
+func TestAPoolMaySendTheHostAsSNI(t *testing.T) {
+	parse := func(keys string) (*Config, error) {
+		return Parse("t.toml", []byte("[[vip]]\naddress = '192.168.42.42'\n[[frontend]]\nlisten = ':80'\npool = 'web'\n"+
+			"[pool.web]\ncheck.server_name = 'own.example'\n[pool.web.tls]\n"+keys), readTestKey)
+	}
+	cfg, err := parse("sni_from_host = 'verify'")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if p := cfg.Pools[0]; p.TLS.SNIFromHost != "verify" || p.Check.TLS.SNIFromHost != "" {
+		t.Errorf("the pool has %q, and its check with a name of its own %q", p.TLS.SNIFromHost, p.Check.TLS.SNIFromHost)
+	}
+	if _, err := parse("sni_from_host = 'verify'\nverify = false"); !strings.Contains(fmt.Sprint(err), "no certificate is verified") {
+		t.Errorf("with verify = false: %v", err)
+	}
+}

@@ -256,6 +256,7 @@ type rawPoolTLS struct {
 	table
 	CAFile      text    `toml:"ca_file"`
 	ServerName  text    `toml:"server_name"`
+	SNIFromHost text    `toml:"sni_from_host" oneof:"send,verify"`
 	MinVersion  text    `toml:"min_version" default:"1.2" oneof:"1.2,1.3"`
 	Ciphers     list    `toml:"ciphers" max:"32"`
 	Certificate text    `toml:"certificate"`

@@ -162,6 +162,7 @@ type PoolTLS struct {
 	AnyName     bool         `json:"any_name,omitempty"`    // only the chain is verified
 
 	CipherSuites []uint16 `json:"cipher_suites,omitempty"` // of TLS 1.2; none: those that Go considers safe
+	SNIFromHost  string   `json:"sni_from_host,omitempty"` // "send" or "verify"; empty: the request's host is not sent as SNI
 }
 
 // ConsulPrefix begins the Host of a [StaticBackend] that stands for a service in a Consul catalog. The service's name

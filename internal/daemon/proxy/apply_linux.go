@@ -195,7 +195,7 @@ func backendTLS(t *settings.PoolTLS) (*lbcore.BackendTLS, error) {
 	}
 	c := &lbcore.BackendTLS{
 		ServerName: t.ServerName, MinVersion: t.MinVersion, CipherSuites: t.CipherSuites,
-		Unverified: !t.Verify, AnyName: t.AnyName,
+		Unverified: !t.Verify, AnyName: t.AnyName, SNIFromHost: lbcore.SNIFromHost(t.SNIFromHost),
 	}
 	if len(t.CAs) > 0 {
 		c.RootCAs = x509.NewCertPool()

@@ -69,6 +69,9 @@ func TestModeRoutesAndTLSReachTheCore(t *testing.T) {
 	if c, err := backendTLS(&settings.PoolTLS{CipherSuites: suites}); err != nil || !slices.Equal(c.CipherSuites, suites) {
 		t.Errorf("%+v, %v", c, err)
 	}
+	if c, err := backendTLS(&settings.PoolTLS{SNIFromHost: "send"}); err != nil || c.SNIFromHost != lbcore.SNISend {
+		t.Errorf("sni_from_host: %+v, %v", c, err)
+	}
 	for _, bad := range []settings.PoolTLS{{CAs: []byte("x")}, {Certificate: &settings.Certificate{}}} {
 		if _, err := poolConfigs([]settings.Pool{{Name: "web", TLS: &bad}}); err == nil {
 			t.Errorf("%+v is taken", bad)
