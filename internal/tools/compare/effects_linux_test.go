@@ -61,6 +61,15 @@ func TestAChecksConnectionIsThatOfHAProxy(t *testing.T) {
 	))
 }
 
+func TestAServerIsAskedForTheHostAsByHAProxy(t *testing.T) {
+	needBoth(t)
+	sameInBoth(t, sections(t,
+		"SERVER ssl verify none sni req.hdr(host)",
+		"SERVER ssl check ca-file DIR/ca.pem sni req.hdr(host),field(1,:)",
+		"http-request set-header Host b.example; SERVER ssl ca-file DIR/ca.pem sni hdr(host)",
+	))
+}
+
 // Each case has a line or a word that seems to change nothing. Some do, since HAProxy upgrades a frontend to HTTP.
 func TestALineHasNoEffectOnlyIfItHasNoneInHAProxy(t *testing.T) {
 	testenv.ForFullCI(t)

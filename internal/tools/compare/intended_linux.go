@@ -25,6 +25,7 @@ const (
 	namesInProxyHeader   = "its PROXY header of version 2 also says what the client asked for in TLS"
 	clearsNoCookie       = "it does not clear a sticky cookie that no server has a value for"
 	serversGetSNI        = "it tells a server over TLS which name it expects"
+	sniIsPlain           = "it sends a host as SNI in lower case and without its port, and an IP address not at all"
 	checksNameThemselves = "its checks have Host and User-Agent"
 	opensOwnPorts        = "it listens for other balancers at ports 7946 and 7947, and on loopback for its status page and to check itself"
 	headersOn401         = "its 401 has the headers that the file sets on the responses of servers"

@@ -223,11 +223,15 @@ func (m *mock) serveConn(c net.Conn, k link, s *haproxy.TestServer) {
 func (m *mock) tlsConfig(s *haproxy.TestServer) *tls.Config {
 	return &tls.Config{
 		SessionTicketsDisabled: true, ClientAuth: map[bool]tls.ClientAuthType{true: tls.RequestClientCert}[s.AsksForCertificate], NextProtos: []string{"http/1.1", "h2"},
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-			if m.untrusted.Load() {
-				return m.authorities.sign("", s.Names)
+		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			names := s.Names
+			if s.HasAllHosts {
+				names = append([]string{hello.ServerName}, names...)
 			}
-			return m.authorities.sign(s.Authority, s.Names)
+			if m.untrusted.Load() {
+				return m.authorities.sign("", names)
+			}
+			return m.authorities.sign(s.Authority, names)
 		},
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/netip"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -121,9 +123,12 @@ func (v *verdict) received(q question, old, now received) {
 	v.differ("the server is called from the client's address", strconv.FormatBool(old.fromClient), strconv.FormatBool(now.fromClient))
 	v.differ("TLS to the server", strconv.FormatBool(old.tls), strconv.FormatBool(now.tls))
 	v.differ("the certificate shown to the server", old.client, now.client)
-	if old.tls && old.sni == "" && now.sni != "" {
+	switch {
+	case old.tls && old.sni == "" && now.sni != "":
 		v.intend(serversGetSNI)
-	} else {
+	case old.sni != now.sni && plainSNI(old.sni) == now.sni:
+		v.intend(sniIsPlain)
+	default:
 		v.differ("the name that the server is asked for", old.sni, now.sni)
 	}
 	a, b := old.header.Clone(), now.header.Clone()
@@ -197,4 +202,13 @@ func (v *verdict) shares(q question, old, now answer) {
 	if !alike {
 		v.differ("the servers get", strings.TrimPrefix(fmt.Sprint(old.shares), "map"), strings.TrimPrefix(fmt.Sprint(now.shares), "map"))
 	}
+}
+
+// plainSNI returns the name that Tandem sends for a Host header, which HAProxy sends as it is.
+func plainSNI(host string) string {
+	name := (&url.URL{Host: host}).Hostname()
+	if _, err := netip.ParseAddr(name); err == nil {
+		return ""
+	}
+	return strings.ToLower(name)
 }

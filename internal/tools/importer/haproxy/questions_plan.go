@@ -43,6 +43,7 @@ type TestServer struct {
 	Expected           []string // texts that the check expects
 	Authority          string   // the ca-file by which it is verified
 	Names              []string // that its certificate needs
+	HasAllHosts        bool     // it needs a certificate for the host of each request
 }
 
 // TestSection describes a section with servers.
@@ -201,6 +202,7 @@ func (a *TestPlan) addServer(b *builder, p *proxy, server string, options []stri
 			s.Authority = name
 		}
 		s.AsksForCertificate = s.AsksForCertificate || slices.Contains(options, "crt")
+		s.HasAllHosts = s.HasAllHosts || hostSample.MatchString(optionOf(options, "sni"))
 		sni := strings.TrimSuffix(strings.TrimPrefix(optionOf(options, "sni"), "str("), ")")
 		s.Names = append(s.Names, host, sni, optionOf(options, "verifyhost"), optionOf(options, "check-sni"), optionOf(p.connectStep, "sni"))
 		s.Backup = s.Backup || slices.Contains(options, "backup")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -397,6 +398,7 @@ type serverTLS struct {
 type tlsKeys struct {
 	on, verify           bool
 	ca, name, cert, alpn string
+	sniFromHost          string
 }
 
 // option parses a TLS option and returns its number of words; 0: it is not a TLS option.
@@ -459,9 +461,15 @@ func (t *serverTLS) keys(s *server) (k tlsKeys, why string) {
 	name, static := strings.CutPrefix(t.sni, "str(")
 	name, closed := strings.CutSuffix(name, ")")
 	k.on, k.cert, k.name, k.verify = true, t.cert, name, t.verify != "none"
+	if hostSample.MatchString(t.sni) && !s.p.tcp {
+		k.name, k.sniFromHost = "", "send"
+		if strings.HasPrefix(t.sni, clientSNI) {
+			s.note("the request's host is sent as SNI, not the name in the client's handshake; they differ if a client uses one connection for several hosts")
+		}
+	}
 	switch {
-	case t.sni != "" && (!static || !closed):
-		return k, "sni " + t.sni + ": a pool asks for one name, server_name; write sni str(NAME)"
+	case t.sni != "" && (!static || !closed) && k.sniFromHost == "":
+		return k, "sni " + t.sni + ": a pool asks for one name, or in mode http for the request's host; write sni str(NAME) or sni req.hdr(host)"
 	case t.verify == "" && t.caFile == "" || t.verify == "required" && t.caFile == "":
 		return k, "there is no ca-file to verify the server by: name it, or say verify none"
 	case !k.verify:
@@ -471,6 +479,11 @@ func (t *serverTLS) keys(s *server) (k tlsKeys, why string) {
 		k.ca = t.caFile
 	}
 	switch {
+	case k.sniFromHost != "":
+		k.sniFromHost = "verify"
+		if t.host+t.checkSNI != "" {
+			s.note("as in HAProxy, its certificate must be for the request's host; a check accepts any name that the authority has signed")
+		}
 	case k.name == "" && t.host != "":
 		k.name = t.host
 		s.note("server_name is also sent as SNI")
@@ -480,6 +493,12 @@ func (t *serverTLS) keys(s *server) (k tlsKeys, why string) {
 	return k, ""
 }
 
+// clientSNI is the sample for the name in the client's handshake.
+const clientSNI = "ssl_fc_sni"
+
+// hostSample matches the samples for the request's host, with converters that only drop the port or lower the case.
+var hostSample = regexp.MustCompile(`^((req\.f?hdr|hdr)\((?i:host)(,-?1)?\)|` + clientSNI + `)(,(lower|host_only|(field|word)\(1,:\)|regsub\(:(\.[*+]|\[0-9\][*+])\$?,,?\)))*$`)
+
 // poolTLS writes the table.
 func (b *builder) poolTLS(p *proxy, k tlsKeys, from report.Position) {
 	t := b.Table(draft.PoolTLSHead(p.pool.Head), from)
@@ -488,6 +507,9 @@ func (b *builder) poolTLS(p *proxy, k tlsKeys, from report.Position) {
 	}
 	if k.name != "" {
 		t.SetRequired("server_name", draft.Quote(k.name), from)
+	}
+	if k.sniFromHost != "" {
+		t.SetRequired("sni_from_host", draft.Quote(k.sniFromHost), from)
 	}
 	if k.cert != "" {
 		t.SetRequired("certificate", draft.Quote(k.cert), from)
