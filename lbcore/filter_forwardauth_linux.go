@@ -34,7 +34,8 @@ func (x *exchange) askSignIn() step {
 		return x.retryAfter(1)
 	}
 	x.signedIn |= 1 << i
-	s, t := x.newSubrequest(a.pool, a.requestHead(string(x.req.Host), x.signInHeader(a)), a.Timeout), x.ticket()
+	host := cmp.Or(a.Host, string(x.req.Host), "localhost")
+	s, t := x.newSubrequest(a.pool, host, a.requestHead(host, x.signInHeader(a)), a.Timeout), x.ticket()
 	s.start(func() {
 		a.running.Add(-1)
 		t.resume(func(x *exchange) step { return x.applySignIn(a, s) })

@@ -80,7 +80,7 @@ var errNoDecision = errors.New("no backend of the sign-in service has decided")
 
 // requestHead builds the GET request to the sign-in service, with the given headers.
 func (a *forwardAuth) requestHead(host string, header textproto.MIMEHeader) []byte {
-	head := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: %s\r\n", a.Path, cmp.Or(a.Host, host, "localhost"))
+	head := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: %s\r\n", a.Path, host)
 	for _, line := range headerLines(header, slices.Sorted(maps.Keys(header))...) {
 		head = fmt.Appendf(head, "%s: %s\r\n", line[0], line[1])
 	}

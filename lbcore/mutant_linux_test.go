@@ -67,10 +67,22 @@ var exchangeMutants = []mutant{
 	{"one who leaves the queue cuts it", "queue.go", "q.link(w.prev, w.next)", "q.link(w.prev, nil)"},
 }
 
+const reuseTests = "^Test(UsersAreIsolated|AConnectionIsNotReused|SurplusBytes|NoResponseQuotes|CloseAfterResponse)"
+
+var reuseMutants = []mutant{
+	{"a connection is shared after a HEAD", "reuse_linux.go", "x.headOnly || ", ""},
+	{"a connection is shared after a declined upgrade", "reuse_linux.go", "len(x.upgrade) > 0 || ", ""},
+	{"a connection is shared after a refused body", "reuse_linux.go", "x.rec.status >= 300", "false"},
+	{"surplus bytes end no sharing", "reuse_linux.go", " && !b.sentSurplus.Load()", ""},
+	{"a refusal may quote an earlier body", "reuse_linux.go", "&& x.up.carriedBody", "&& false"},
+	{"a sign-in shares an authenticated connection", "subrequest_linux.go", "x.req.ConnAuth()", "false"},
+}
+
 // Without -mutants, this only checks that each piece is still in the source.
 func TestMutants(t *testing.T) {
 	checkMutants(t, ruleMutants, "^TestSimulation$")
 	checkMutants(t, exchangeMutants, exchangeTests)
+	checkMutants(t, reuseMutants, reuseTests)
 }
 
 func checkMutants(t *testing.T, mutants []mutant, tests string) {

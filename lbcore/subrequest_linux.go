@@ -30,6 +30,7 @@ type subrequest struct {
 	owner    *client   // the connection of the client
 	via      transport // what a PROXY header says about that client
 	head     []byte
+	host     string // the value of its Host header
 	connAuth bool // see requestState.connAuth
 	want     pickRequest
 
@@ -54,10 +55,10 @@ type subclient struct {
 }
 
 // newSubrequest returns a subrequest on behalf of the client of x. head is the whole request.
-func (x *exchange) newSubrequest(pool *Pool, head []byte, timeout time.Duration) *subrequest {
+func (x *exchange) newSubrequest(pool *Pool, host string, head []byte, timeout time.Duration) *subrequest {
 	v := pool.view.Load()
 	s := &subrequest{
-		w: x.w, pool: pool, owner: x.c.conn(), via: transport{proto: x.c.via.proto}, head: head, connAuth: x.req.ConnAuth(),
+		w: x.w, pool: pool, owner: x.c.conn(), via: transport{proto: x.c.via.proto}, head: head, host: host, connAuth: x.req.ConnAuth(),
 		want:     pickRequest{key: x.hashKey(v), preferred: x.stickyBackend(v)},
 		deadline: x.w.Now() + timeout, hedgeAfter: signInHedgeAfter(timeout),
 	}
@@ -94,6 +95,9 @@ func (s *subrequest) newClient(state retryState) *subclient {
 	x.headDoneAt, x.effect, x.connAuth, x.replayable = s.w.Now(), onlyReads, s.connAuth, true
 	x.toBackend.buffer(s.w, s.head)
 	x.toBackend.done = true
+	if x.pool.tls.sendsHost() {
+		x.hostName = serverNameOf(s.host)
+	}
 	return c
 }
 

@@ -60,6 +60,16 @@ func sniBackend(t *testing.T, cfg *tls.Config) lbcore.BackendConfig {
 	return backendAt("s1", s.Listener.Addr())
 }
 
+func TestASignInServiceIsAskedForItsHost(t *testing.T) {
+	a := newAuthority(t)
+	service := sniBackend(t, &tls.Config{Certificates: []tls.Certificate{a.sign("www")}})
+	l := withSignIn(t, func(p *lbcore.PoolConfig) {
+		p.TLS = &lbcore.BackendTLS{RootCAs: a.pool(), AnyName: true, SNIFromHost: lbcore.SNIVerify}
+	}, service)
+	l.expectStatus(t, 200, "www", "/", "")
+	l.expectStatus(t, 503, "other", "/", "")
+}
+
 func TestAConnectionOrSessionServesOnlyItsName(t *testing.T) {
 	a := newAuthority(t)
 	backend := sniBackend(t, &tls.Config{Certificates: []tls.Certificate{a.sign("app.example")}})
