@@ -24,7 +24,7 @@ func memberNames(n *node) (all []string) {
 func TestABalancerIgnoresGossipAboutHostsThatItDoesNotAdmit(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		lb := w.start("lb1", 11, nil, admitsNear)
-		w.start("web1", 21, []string{"10.0.0.11"}, nil) // it admits everybody, as an agent of version 1.6 does
+		w.start("web1", 21, []string{"10.0.0.11"}, nil) // it admits everybody
 		w.startAt("web2", "10.9.0.23", []string{"10.0.0.21"}, nil)
 		w.start("lb2", 12, []string{"10.0.0.21"}, func(cfg *membership.Config) {
 			cfg.Meta.AdvertAddr = netip.MustParseAddrPort("10.9.0.24:7947")

@@ -20,16 +20,8 @@ import (
 const module = "github.com/tandem-lb/tandem"
 
 // undocumented are the names that have gone since the last release. None of its user docs, package comments or examples shows
-// them. Empty the list when the next release is pinned.
-var undocumented = strings.Fields(`
-	election.DefaultDrainDeadline election.DefaultRetryInterval election.OpenQuestion election.(*Sessions).Key
-	election/quorum.MaxNameLen election/quorum.(*Voter).Holder membership.(*Cluster).Holds
-	lbcore.Policy lbcore.First lbcore.Hash lbcore.LeastConn lbcore.Random lbcore.RoundRobin
-	lbcore.FrontendConfig.Options lbcore.PoolConfig.Options lbcore/option.Frontend lbcore/option.Pool
-	lbcore/option.(*FrontendTimeouts).UnmarshalJSON lbcore/option.(*Limits).UnmarshalJSON lbcore/option.(*PoolTimeouts).UnmarshalJSON
-	lbcore.MaxRuleFields lbcore.MaxTrusted lbcore.MaxUsers
-	lbcore/check.MaxDirect lbcore/check.MaxExpectBytes lbcore/check.MaxHeaders lbcore/check.MaxSteps
-	lbcore/password.Fits lbcore/route.(*Filter).ActsBeforeSignIn lbcore/route.MaxText`)
+// them. Empty the list when the next release is pinned. Write a name as in "lbcore.(*Pool).Set".
+var undocumented []string
 
 func main() {
 	log.SetFlags(0)

@@ -18,7 +18,7 @@ import (
 )
 
 // release is the version of this source. A clone without tags knows no other. Raise it in the first commit after a release.
-const release = "v1.7.0"
+const release = "v1.8.0"
 
 // linked is set by the linker if a package is built without the repository: -ldflags '-X main.linked=v1.2.3'. Otherwise
 // Go takes the version from the commit.

@@ -68,7 +68,7 @@ func TestOutsideHTTPOneServerIsInUseByDefault(t *testing.T) {
 	}
 }
 
-// These values were defaults in version 1.6, which leaves them out of its hash. A reload must notice them all the same.
+// The last release leaves these values out of its hash. A reload must notice them all the same.
 func TestAReloadNoticesAKeyThatOverridesTheDefaultOutsideHTTP(t *testing.T) {
 	const tcp = "mode = 'tcp'\npool = 'db'"
 	before := parsePoolBehind(t, tcp, serverAndBackups)

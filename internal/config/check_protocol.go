@@ -7,7 +7,7 @@ import (
 )
 
 // protocol refuses the key protocol in the modes that have only one. The default is left out of the settings, so that a
-// file without the key has the same digest in version 1.6.
+// file without the key has the same digest in the last release.
 func (c *frontendChecker) protocol(f *settings.Frontend) {
 	if f.Protocol == "both" {
 		f.Protocol = ""

@@ -268,7 +268,7 @@ func TestAValidatorWithTheSchemaJudgesAsTandemDoes(t *testing.T) {
 		t.Fatal(err)
 	}
 	const small = "[[vip]]\naddress = '192.168.42.42'\n[[frontend]]\nlisten = ':80'\npool = 'web'\n[pool.web]\n"
-	good := []string{Reference, string(withoutEmptyAllow(released)), small, small + "check = { http = '/', interval = '1m1.5s' }", small + "retries = 10"}
+	good := []string{Reference, string(released), small, small + "check = { http = '/', interval = '1m1.5s' }", small + "retries = 10"}
 	bad := []string{
 		small + "retrys = 1", small + "retries = 11", small + "retries = '1'", small + "policy = 'fastest'", small + "server_timeout = '30'",
 		small + "backends = '10.0.0.1:80'", small + "one_backup = 'yes'", small + "check = { htp = '/' }", small + "hash_on = ''",

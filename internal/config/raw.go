@@ -246,7 +246,7 @@ type rawSticky struct {
 	table
 	Cookie   text     `toml:"cookie"`
 	MaxAge   duration `toml:"max_age" default:"0s" min:"0s" max:"720h"`
-	SameSite text     `toml:"same_site" oneof:"lax,strict,none,unset"` // imported files write "unset", which 1.6 counts in their hash
+	SameSite text     `toml:"same_site" oneof:"lax,strict,none,unset"` // imported files write "unset", which the last release hashes
 	Secure   text     `toml:"secure" default:"tls" oneof:"tls,always,never"`
 	Domain   text     `toml:"domain"`
 	HTTPOnly boolean  `toml:"http_only" default:"true"`

@@ -29,14 +29,6 @@ func keyPaths(t reflect.Type, path string) (all []string) {
 	return all
 }
 
-// withoutEmptyAllow mends the two lines of the last release's reference that are errors, since they let every client in.
-func withoutEmptyAllow(text []byte) []byte {
-	for _, key := range []string{"allow", "connect_from"} {
-		text = bytes.ReplaceAll(text, []byte("\n"+key+" = []"), []byte("\n"+key+` = ["10.0.0.0/8"]`))
-	}
-	return text
-}
-
 // The files are the references of the last release without their comments. The list also has keys that exclude each other.
 func TestEveryReleasedKeyStillParses(t *testing.T) {
 	var keys []string
@@ -44,7 +36,7 @@ func TestEveryReleasedKeyStillParses(t *testing.T) {
 		keys = append(keys, keyPaths(r.root, strings.TrimSuffix(r.file, ".toml"))...)
 		text, err := os.ReadFile(filepath.Join("testdata", pinned.Last, r.file))
 		if err == nil {
-			_, err = r.parse(r.file, withoutEmptyAllow(text))
+			_, err = r.parse(r.file, text)
 		}
 		if err != nil {
 			t.Errorf("a file that was good in the last release is refused:\n%v", err)

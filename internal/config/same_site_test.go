@@ -15,7 +15,7 @@ func TestAStickyCookieHasNoSameSiteByDefault(t *testing.T) {
 		if got := c.Pools[0].Sticky.SameSite; got != want {
 			t.Errorf("%q gives %q, want %q", line, got, want)
 		}
-		// A pair with 1.6 would report different configurations for an imported file if a written "unset" did not count.
+		// A pair with the last release would report different configurations for an imported file if a written "unset" did not count.
 		if counts := slices.ContainsFunc(c.settings, func(s setting) bool { return s.Name == "pool.a.sticky.same_site" }); counts != (line != "") {
 			t.Errorf("%q counts as a setting: %v", line, counts)
 		}

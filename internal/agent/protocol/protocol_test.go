@@ -134,7 +134,7 @@ func TestAProofHoldsForOneSenderOneAgentAndALimitedTime(t *testing.T) {
 	}
 }
 
-// Balancers and agents of version 1.6 sign and check these bytes.
+// Balancers and agents of the last release sign and check these bytes.
 func TestTheSignedBytesStayTheSame(t *testing.T) {
 	s, at := Signature{Challenge: []byte{1}, Proof: []byte{2}}, netip.MustParseAddrPort("192.0.2.1:80")
 	for _, c := range []struct {

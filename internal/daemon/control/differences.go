@@ -35,8 +35,6 @@ type inventoryResponse struct {
 	Key    string                   `json:"key"`
 	Parts  map[int][]settings.Entry `json:"parts"`
 	More   bool                     `json:"more,omitempty"` // further parts differ, but did not fit
-
-	Switches bool `json:"switches,omitempty"` // always true; without it, version 1.6 ignores differences in switches
 }
 
 // inventory is a settings.Inventory in parts.
@@ -80,7 +78,7 @@ func (v *inventory) answer(q inventoryRequest, limit int) ([]byte, error) {
 		}
 	}
 	for n := len(differ); ; n /= 2 {
-		r := inventoryResponse{Digest: v.digest, Key: v.key, Parts: map[int][]settings.Entry{}, More: n < len(differ), Switches: true}
+		r := inventoryResponse{Digest: v.digest, Key: v.key, Parts: map[int][]settings.Entry{}, More: n < len(differ)}
 		for _, i := range differ[:n] {
 			r.Parts[i] = v.parts[i]
 		}

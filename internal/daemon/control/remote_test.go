@@ -183,7 +183,7 @@ func FuzzRemoteCommand(f *testing.F) {
 	})
 }
 
-// Balancers of version 1.6 sign and check these bytes.
+// Balancers of the last release sign and check these bytes.
 func TestTheSignedBytesOfACommandStayTheSame(t *testing.T) {
 	const want = `{"What":"tandem errand","Asker":"lb1","Target":"lb2","Errand":{"do":"reload","who":"me","id":"Aw==","challenge":"AQ=="}}`
 	q := remoteCommand{Do: cmdReload, Who: "me", ID: []byte{3}, Challenge: []byte{1}, Proof: []byte{2}}

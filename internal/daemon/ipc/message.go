@@ -433,8 +433,6 @@ type Orphan struct {
 	State   ProxyState `json:"state"` // without the lists
 	Clients Clients    `json:"clients"`
 	Retired bool       `json:"retired,omitempty"` // it only drains, and has neither Start nor descriptors
-
-	Profiles bool `json:"profiles,omitempty"` // always true; without it, a keeper of version 1.6 asks for no [Profile]
 }
 
 // ReplaceProxy is an operator's command to replace the serving proxy process by a new one. The old one drains. The keeper

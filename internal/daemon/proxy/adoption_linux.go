@@ -71,7 +71,7 @@ func (p *Process) adoptKeeper(ctx context.Context, c *net.UnixConn) bool {
 	s.LogLost += p.collectors.dropped()
 	p.partial.Store(true) // the new keeper's control process may have other lists
 	hello := &ipc.Orphan{
-		Build: ipc.Build(), Start: *p.start, Since: p.startedAt, Profiles: true,
+		Build: ipc.Build(), Start: *p.start, Since: p.startedAt,
 		State:   ipc.ProxyState{Up: s.Up, Total: s.Total, Listed: p.listed.Load(), Warming: p.warming()},
 		Clients: p.clients(),
 	}

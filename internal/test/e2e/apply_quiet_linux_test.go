@@ -98,8 +98,8 @@ func TestThisVersionAndTheReleasedOneAreAPairForAnApply(t *testing.T) {
 	p.refused("lb1", "leads to the pool down", "apply")
 	p.put(p.file("lb1"), p.conf+statsAtA+loopbackOnly)
 	p.noneFailed(p.load(func() {
-		if out := p.run("lb1", "lb2: restarts", "apply"); strings.Contains(out, "lb1: restarts") {
-			t.Error("lb1 has restarted, too")
+		if out := p.run("lb1", "is in effect on lb1, lb2", "apply"); strings.Contains(out, "restarts") {
+			t.Error("a balancer has restarted")
 		}
 		for _, lb := range balancers {
 			if status := p.statusFor(lb); status != http.StatusForbidden || !p.hasStatsAt(lb, "/run/tandem/a.sock") {

@@ -325,7 +325,7 @@ func TestThePresentServerOutlivesARestartOfBothBalancers(t *testing.T) {
 	}
 }
 
-// The backup stays the present server while a pair is upgraded, and is stored from then on.
+// The backup stays the present server while a pair is upgraded, and after both balancers have stopped.
 func TestThisVersionAndTheReleasedOneAreAPairForThePresentServer(t *testing.T) {
 	s := newSite(t)
 	released := s.needReleased()

@@ -103,7 +103,7 @@ func TestWithoutKeysABalancerInAnotherSubnetIsNoPeer(t *testing.T) {
 	s.checkOnlyServedBy("web1")
 }
 
-// The changelog's step for a site without keys is to name the agents' networks in allow.
+// A site without keys names its agents' networks in allow.
 func TestAReleasedPairWithoutKeysIsUpgradedWithoutALoss(t *testing.T) {
 	s := newSite(t)
 	old := s.needReleased()

@@ -77,7 +77,7 @@ func TestHAProxysDrainAndWeightZeroKeepStickyClients(t *testing.T) {
 	}
 }
 
-// The released balancer drains where this one keeps sticky clients, and a script may tell both sockets in either order.
+// Both versions keep sticky clients at the weight 0, and a script may tell both sockets in either order.
 func TestThisVersionAndTheReleasedOneAreAPairForWeightZero(t *testing.T) {
 	s := newSite(t)
 	s.exes = map[string]string{"lb1": s.needReleased()}
@@ -86,7 +86,7 @@ func TestThisVersionAndTheReleasedOneAreAPairForWeightZero(t *testing.T) {
 		for _, lb := range order {
 			p.toSocket(lb, "set weight web/a 0")
 		}
-		p.untilGets("lb1", "no", "UP 0")
+		p.untilGets("lb1", "sticky", "UP 0")
 		p.untilGets("lb2", "sticky", "UP 0")
 		for _, lb := range order {
 			p.toSocket(lb, "set weight web/a 100")
@@ -97,7 +97,7 @@ func TestThisVersionAndTheReleasedOneAreAPairForWeightZero(t *testing.T) {
 	s.run("lb2", "drain", "--wait", "a")
 	s.run("lb2", "ready", "--wait", "a")
 	s.run("lb2", "weight", "a", "0")
-	p.untilGets("lb1", "no", "DRAIN 100")
-	s.run("lb1", "ready", "a")
+	p.untilGets("lb1", "sticky", "UP 0")
+	s.run("lb1", "weight", "a", "own")
 	p.untilGets("lb2", "all", "UP 100")
 }

@@ -8,11 +8,11 @@ import (
 	"testing"
 )
 
-// Last is the commit of the last release, version 1.6. Programs that follow its manual keep working, and it forms a pair
+// Last is the commit of the last release, version 1.7. Programs that follow its manual keep working, and it forms a pair
 // with this version. The files of [JSON] and [Lines] are written in the tree of the release, by
 //
 //	TANDEM_PIN=1 go test -run Released ./...
-const Last = "f47b7900"
+const Last = "018ad25d"
 
 // releases are the commits of all releases, the oldest first.
 var releases = []string{
@@ -24,6 +24,7 @@ var releases = []string{
 	"62486b9a", // version 1.3
 	"5e88a7fb", // version 1.4
 	"3c14a866", // version 1.5
+	"f47b7900", // version 1.6
 	Last,
 }
 

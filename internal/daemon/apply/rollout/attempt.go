@@ -80,10 +80,9 @@ func (t *attempt) activate(node, sum string, last bool) error {
 	if _, err := t.call(node, Request{Op: OpActivate, ID: t.id}); err != nil {
 		return err
 	}
-	pools := t.reportFor(node, t.before, t.checked)
-	expected := was.Health.withEmptyPools(pools.harmlessPools(was.Health))
+	expected := was.Health.withEmptyPools(report.harmlessPools(was.Health))
 	settle := report.Settle
-	if !last && t.onlyRepairs(pools.Awaited) { // clients wait for the repair, and the last balancer shows whether it works
+	if !last && t.onlyRepairs(report.Awaited) { // clients wait for the repair, and the last balancer shows whether it works
 		settle = 0
 	}
 	var loaded, since time.Time // in effect; and ready, too
@@ -102,7 +101,7 @@ func (t *attempt) activate(node, sum string, last bool) error {
 			since = cmp.Or(since, now)
 			faults := a.Health.faultsSince(expected)
 			if len(faults) == 0 {
-				faults = a.Health.worseRoutes(was.Health, pools, nil)
+				faults = a.Health.worseRoutes(was.Health, report, nil)
 			}
 			switch late := now.Sub(since) > report.Settle+warmup; {
 			case len(faults) == 0 && now.Sub(since) >= settle:
@@ -111,7 +110,7 @@ func (t *attempt) activate(node, sum string, last bool) error {
 					t.noteFailing(node, a.Health)
 				}
 				if node == t.Self {
-					t.noteEmptyPools(pools.NewPools, a.Health)
+					t.noteEmptyPools(report.NewPools, a.Health)
 				}
 				return nil
 			case late && t.force:

@@ -23,7 +23,7 @@ const (
 	OpCommit   Op = "commit"   // ID
 	OpAbort    Op = "abort"    // ID, Why
 	OpRefused  Op = "refused"  // User, Why: a command has refused some files, which is only recorded
-	OpHurry    Op = "hurry"    // a restart that is under way cuts its connections; version 1.6 does not know it
+	OpHurry    Op = "hurry"    // a restart that is under way cuts its connections
 )
 
 // Request is a question or an order to a balancer.
@@ -90,7 +90,6 @@ type Health struct {
 	Serving     []string `json:"serving,omitempty"`  // frontends
 	Unserved    []string `json:"unserved,omitempty"` // frontends whose own pool has no backend
 
-	// Version 1.6 reports none of these.
 	Closed     []string `json:"closed,omitempty"`     // pools in maintenance
 	Weightless []string `json:"weightless,omitempty"` // pools that take no new clients, since their backends have the weight 0
 
@@ -145,7 +144,6 @@ type Report struct {
 	Keys     KeyStep       `json:"keys,omitempty"`
 	NewPools []string      `json:"new_pools,omitempty"` // they wait for their apps, so they may be empty
 
-	// Version 1.6 reports none of these.
 	Reroutes     []Reroute `json:"reroutes,omitempty"`
 	AddedPools   []string  `json:"added_pools,omitempty"`
 	ChangedPools []string  `json:"changed_pools,omitempty"` // the version may bring their backends up

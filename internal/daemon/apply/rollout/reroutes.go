@@ -104,21 +104,12 @@ func (r Report) harmlessPools(before Health) []string {
 	return pools
 }
 
-// reportFor returns the report that tells most about a balancer's pools and routes. Version 1.6 reports less, so this is the
-// report of the command's own balancer, if that has the same files.
-func (c *Coordinator) reportFor(node string, before, checked answers) Report {
-	if before[node].InEffect == before[c.Self].InEffect {
-		node = c.Self
-	}
-	return checked[node].Report
-}
-
 // deadEnds refuses to send clients that are served to a pool that is known to be down. A pool that the version changes may
 // recover with it, so it is judged only when the version is in effect. Routes that harm nobody get a note.
 func (c *Coordinator) deadEnds(before, checked answers, o Order) error {
 	var refusals, notes []string
 	for _, node := range c.Nodes {
-		h, report := before[node].Health, c.reportFor(node, before, checked)
+		h, report := before[node].Health, checked[node].Report
 		for _, why := range h.worseRoutes(h, report, report.ChangedPools) {
 			if !slices.ContainsFunc(refusals, func(said string) bool { return strings.HasSuffix(said, why) }) {
 				refusals = append(refusals, node+": "+why)

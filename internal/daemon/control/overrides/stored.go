@@ -13,9 +13,8 @@ type service struct {
 	Who        string
 }
 
-// Release 1.6 knows neither a sticky drain nor the weight 0. It drops an override with an unknown state, and loses unknown
-// fields when it stores one or passes it on. So both are written as a drain, which keeps new clients away there too, and these
-// endings of the author tell them apart. The runtime socket of 1.6 reads and writes the first two.
+// The stored form and the messages between balancers have no state for a sticky drain or for the weight 0. Both are written as
+// a drain, and these endings of the author tell them apart.
 const (
 	onlyZeroWeight = ", by weight 0"
 	alsoZeroWeight = ", also by weight 0"
