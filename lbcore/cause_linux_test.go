@@ -218,7 +218,7 @@ func TestTheLogSaysWhyARequestIsRefused(t *testing.T) {
 	for request, want := range map[string]string{
 		"\x16\x03\x01\x02\x00": "may not be HTTP at all",
 		"GET /" + secret + "/../admin HTTP/1.1\r\nHost: a\r\n\r\n":   "reason=ambiguous_path",
-		head + "X_Forwarded_For: " + secret + "\r\n\r\n":             "in the header X_Forwarded_For",
+		head + "Content_Length: " + secret + "\r\n\r\n":              "in the header Content_Length",
 		head + "Cookie: " + secret + "\x01\r\n\r\n":                  "a control character in the header Cookie",
 		head + "Cookie: a\r\n" + secret + " b\r\n\r\n":               "after the header Cookie",
 		head + "Cookie: " + strings.Repeat(secret, 5000):             "its largest header is Cookie",

@@ -16,10 +16,7 @@ func newForgeryFilter(v *frontendView, rule *ruleAction) filter {
 	if rule != nil {
 		r = rule.Rule
 	}
-	var h poolHeaders
-	for _, pool := range r.Targets(v.cfg.Pool) {
-		h.add(v.vouched[pool])
-	}
+	h := v.vouched.toPools(r.Targets(v.cfg.Pool))
 	// Skip the headers that this frontend removes anyway, so that a proxy with a single frontend usually needs no
 	// filter here.
 	if t := v.table; t != nil {
@@ -27,22 +24,21 @@ func newForgeryFilter(v *frontendView, rule *ruleAction) filter {
 			return t.identityHeaders.Contains([]byte(name)) || t.signInHeaders.Contains([]byte(name))
 		})
 	}
-	h.address = slices.DeleteFunc(h.address, func(name string) bool {
+	h.proxied = slices.DeleteFunc(h.proxied, func(name string) bool {
 		return http1.NamesClientAddress([]byte(name)) || name == v.cfg.ClientAddressHeader
 	})
 	// A header that an EditRequest has changed is sent to the backend as one of the proxy's own. A forged address
 	// header, such as X-Real-IP, could get through that way. So if any entry has an EditRequest, this filter removes
 	// the address headers first.
 	edits := v.table.where(func(f *route.Filter) bool { return len(f.EditRequest) > 0 }) != 0
-	if len(h.identity)+len(h.address) == 0 && !edits {
+	if len(h.identity)+len(h.proxied) == 0 && !edits {
 		return nil
 	}
-	namesAddress := func(name []byte) bool { return h.address.Contains(name) || edits && http1.NamesClientAddress(name) }
 	return filterFunc(func(x *exchange) step {
 		trusted := x.fromTrustedProxy()
 		for i := range x.req.NumFields() {
 			name, _ := x.req.Field(i)
-			if h.identity.Contains(name) || !trusted && namesAddress(name) {
+			if h.forged(name, trusted) || edits && !trusted && http1.NamesClientAddress(name) {
 				x.req.DropField(i)
 			}
 		}

@@ -1,7 +1,13 @@
 package lbcore_test
 
 import (
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
 	"net/netip"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -52,7 +58,7 @@ func TestOnlyTrustedProxiesNameTheClientsAddress(t *testing.T) {
 		"X-Client-Ip: 10.0.0.1\nX-Client-Name: kept\nX-Client-Visitor: 10.0.0.4\nX-Cluster-Client-Ip: 10.0.0.3")
 }
 
-func TestIdentityHeadersAreRemovedOnEveryWayToTheirPool(t *testing.T) {
+func TestIdentityHeadersAreRemovedOnEveryFrontendAndPool(t *testing.T) {
 	l := identityBed(t)
 	vouching := lbcore.FrontendConfig{Name: "other", Pool: "web", ClientAddressHeader: "X-Client-Address", Filters: []route.Filter{
 		{Name: "user", FormatRequest: [][2]string{{"X-User", "%[user]"}}},
@@ -64,7 +70,7 @@ func TestIdentityHeadersAreRemovedOnEveryWayToTheirPool(t *testing.T) {
 	set := func() { must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe, vouching})) }
 	set()
 	l.expectSeen(t, "www", forged, "")
-	l.expectSeen(t, "api", forged, all) // nobody vouches for them to this pool
+	l.expectSeen(t, "api", forged, "") // this pool may have the same servers
 
 	l.fe.Filters = []route.Filter{{Name: "password", Auth: "staff"}} // which parses the head anew
 	set()
@@ -81,4 +87,110 @@ func TestIdentityHeadersAreRemovedOnEveryWayToTheirPool(t *testing.T) {
 	l.fe.Filters = nil
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
 	l.expectSeen(t, "www", forged, all)
+}
+
+// showForged names the headers and trailers whose value is "forged" or "kept".
+func showForged(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
+	var names []string
+	for _, fields := range []http.Header{r.Header, r.Trailer} {
+		for _, name := range slices.Sorted(maps.Keys(fields)) {
+			if values := strings.Join(fields[name], " "); strings.Contains(values, "forged") || strings.Contains(values, "kept") {
+				names = append(names, strings.ToLower(name))
+			}
+		}
+	}
+	fmt.Fprint(w, strings.Join(names, " "))
+}
+
+// signingFrontend returns a frontend whose sign-in service sets these headers, for a pool of its own.
+func signingFrontend(t *testing.T, l *testbed, headers ...string) lbcore.FrontendConfig {
+	f := lbcore.FrontendConfig{Name: "other", Pool: "elsewhere", Filters: []route.Filter{
+		{Name: "sign-in", ForwardAuth: &route.ForwardAuth{Pool: "service", Path: "/", Timeout: time.Second, Headers: headers}},
+	}}
+	f.Listeners, _ = listenAt(t, "127.0.0.1:0", len(l.fds))
+	return f
+}
+
+func TestAForgedHeaderIsRemovedInEverySpellingAndFromTrailers(t *testing.T) {
+	var quic string
+	l := newTestbed(t, one(h2Backend(t, "b", showForged)), withHTTP2, toHTTP2)
+	overQUIC := newTestbed(t, one(h2Backend(t, "b", showForged)), toHTTP2, withHTTP3(t, &quic))
+	for _, l := range []*testbed{l, overQUIC} {
+		l.fe.ClientAddressHeader, l.fe.RequestIDHeader, l.fe.HostHeader, l.fe.TrustedHeader = "X-Peer", "X-Id", "X-Site", "X-Visitor"
+		l.fe.Rules = []route.Rule{{Name: "all", SetRequest: [][2]string{{"X-Rule", "own"}}}}
+		l.fe.Filters = []route.Filter{{
+			Name: "own", SetRequest: [][2]string{{"X-Role", "guest"}}, RemoveRequest: []string{"X-Internal"},
+			RemoveRequestRegex: []string{"^x-secret-"}, FormatRequest: [][2]string{{"X-User", "%[user]"}, {"X-Port", "%cp"}},
+			EditRequest: []route.HeaderEdit{{Name: "X-Edited", Pattern: ".+", Replacement: "own"}},
+		}}
+		must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe, signingFrontend(t, l, "Remote-Groups")}))
+	}
+	for protocol, to := range map[string]struct {
+		url    string
+		client *http.Client
+	}{"HTTP/1.1": {l.url("/"), h1Client(t)}, "HTTP/2": {l.url("/"), h2Client(t)}, "HTTP/3": {"https://" + quic, h3Client(t)}} {
+		for _, punctuation := range "-_.!#$%&'*+^`|~" {
+			own := "x" + string(punctuation) + "sum"
+			fields := http.Header{own: {"kept"}}
+			for name := range strings.FieldsSeq(`X-Real-IP X-Forwarded-For X-Forwarded-Proto X-Forwarded-Host X-Peer X-Id X-Site X-Visitor
+				X-Rule X-Role X-Internal X-Secret-Key X-User X-Port X-Edited Remote-Groups`) {
+				fields.Set(strings.ReplaceAll(name, "-", string(punctuation)), "forged")
+			}
+			req, _ := http.NewRequest("POST", to.url, io.MultiReader(strings.NewReader("of unknown length")))
+			req.Header, req.Trailer = fields, fields.Clone()
+			resp, err := to.client.Do(req)
+			must(t, err)
+			seen, err := io.ReadAll(resp.Body)
+			must(t, err)
+			want := own + " " + own
+			if protocol == "HTTP/3" { // its requests lose all their trailers
+				want = own
+			}
+			if resp.Body.Close(); string(seen) != want {
+				t.Errorf("%s with %c: %d, and the app has seen %q", protocol, punctuation, resp.StatusCode, seen)
+			}
+		}
+	}
+}
+
+func TestATrustedProxyPassesOnlyTheExactSpelling(t *testing.T) {
+	l := newTestbed(t, one(httpBackend(t, "b", showForged)))
+	l.fe.Trusted, l.fe.TrustedHeader = loopbackProxies, "X-Visitor"
+	l.fe.Rules = []route.Rule{{Name: "admins", Headers: [][2]string{{"X-Forwarded-User", "forged"}}, Status: 204}}
+	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
+	for _, name := range []string{"x-forwarded-proto", "x-forwarded-user", "x-real-ip", "x-visitor"} {
+		for _, punctuation := range []string{"_", "."} {
+			other := strings.ToUpper(strings.ReplaceAll(name, "-", punctuation))
+			l.expectSeen(t, "www", name+": kept\r\n"+other+": forged\r\n", name)
+		}
+	}
+}
+
+func TestATrustedProxyMayNameTheRequestButNotTheUser(t *testing.T) {
+	l := newTestbed(t, one(httpBackend(t, "b", showForged)))
+	other := signingFrontend(t, l, "X-Request-Id", "X-Real-IP", "Traceparent", "Remote-User", "X-Tenant")
+	other.Pool = l.fe.Pool
+	const sent = "X-Request-Id: kept\r\nX-Real-IP: kept\r\nTraceparent: kept\r\nRemote-User: forged\r\nX-Tenant: forged\r\n"
+	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe, other}))
+	l.expectSeen(t, "www", sent, "")
+	l.fe.Trusted = loopbackProxies
+	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe, other}))
+	l.expectSeen(t, "www", sent, "traceparent x-real-ip x-request-id")
+}
+
+func TestOnlyARefusalReadsEverySpellingOfAHeader(t *testing.T) {
+	l := withFilters(t,
+		route.Filter{Headers: [][2]string{{"X-Internal", ""}}, Deny: everybody},
+		route.Filter{Prefixes: []string{"/admin"}, NotHeaders: [][2]string{{"X-Role", "admin"}}, Deny: everybody},
+	)
+	l.fe.Rules = []route.Rule{
+		{Name: "debug", HeaderRegex: [][2]string{{"X-Debug", "."}}, Status: 410},
+		{Name: "staff", Headers: [][2]string{{"X-Role", "staff"}}, Status: 204},
+	}
+	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
+	l.expectStatus(t, 403, "www", "/", "X.Internal: 1\r\n")
+	l.expectStatus(t, 410, "www", "/", "X.Debug: 1\r\n")
+	l.expectStatus(t, 403, "www", "/admin", "X.Role: admin\r\n")
+	l.expectStatus(t, 200, "www", "/", "X.Role: staff\r\n")
 }

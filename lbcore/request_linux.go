@@ -53,6 +53,7 @@ func (x *exchange) forward(buf []byte, n int) {
 		if pool.cfg.http2() {
 			x.trailers, x.grpc = true, bytes.HasPrefix(r.Get("content-type"), grpcType)
 			x.toBackend.body.KeepTrailers()
+			x.toBackend.body.FilterTrailers(x)
 			x.expectRequestTrailers()
 		}
 		x.key = x.hashKey(pool)

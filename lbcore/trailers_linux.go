@@ -1,8 +1,11 @@
 package lbcore
 
 import (
+	"slices"
+
 	"github.com/tandem-lb/tandem/lbcore/internal/h2"
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
+	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
 // In HTTP/2, trailers may follow a body that has a Content-Length. So if client and backend both speak HTTP/2, such a
@@ -51,4 +54,32 @@ func (r *relay) passEnd(to *h2.Stream) bool {
 		to.HoldEnd()
 	}
 	return r.done
+}
+
+// DropsTrailer implements http1.TrailerFilter for the request. Some servers merge trailers into the headers, so a trailer
+// is dropped if the proxy would remove, replace or edit a header of its name. Trusted proxies are no exception: they
+// check the head, but may pass on a client's trailers.
+func (x *exchange) DropsTrailer(name []byte) bool {
+	v := x.view
+	ofPool := v.vouched.byPool[x.targetPool.name]
+	ownFields := route.IdentityHeaders{v.forwarded.idField, v.forwarded.hostField}
+	switch {
+	case v.vouched.everywhere.forged(name, false), ofPool.forged(name, false), ownFields.Contains(name):
+		return true
+	case x.rule != nil && x.rule.requestEdits.Replaces(string(name)):
+		return true
+	}
+	for e := range v.table.each(x.fitting) {
+		if e.request.affects(name) || e.signIn != nil && e.signIn.sets(name) {
+			return true
+		}
+	}
+	return false
+}
+
+// affects reports whether c removes, replaces or edits the request header of that name.
+func (c *headerChanges) affects(name []byte) bool {
+	return c.fields.Replaces(string(name)) || http1.MatchesRequestName(c.dropped, name) ||
+		slices.ContainsFunc(c.formatted, func(h formattedHeader) bool { return route.SameVariable(name, h.name) }) ||
+		slices.ContainsFunc(c.substitutions, func(s http1.Substitution) bool { return route.SameVariable(name, s.Name) })
 }

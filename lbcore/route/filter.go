@@ -315,6 +315,10 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 		before, after := names.split(f.Rule)
 		t.rules, t.signInRules = append(t.rules, newRule(&before)), append(t.signInRules, newRule(&after))
 		t.rules[i].refusal = guard
+		if len(f.Deny) > 0 {
+			t.rules[i].refuseHeaders()
+			t.signInRules[i].refuseHeaders()
+		}
 		t.given = append(t.given, f)
 		if t.guards = append(t.guards, nil); t.rules[i].byPath && f.guards() && !f.Attached {
 			t.guards[i], t.guarding = new(newGuard(t.rules[i], i)), true

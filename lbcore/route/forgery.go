@@ -106,3 +106,10 @@ func (c *rule) fields(r *Request) Fields {
 	}
 	return r.Fields
 }
+
+// refuseHeaders notes that a request is refused if it has the headers that c demands.
+func (c *rule) refuseHeaders() {
+	for i := range c.headers {
+		c.headers[i].refuses = true
+	}
+}

@@ -73,7 +73,9 @@ func (names IdentityHeaders) Contains(name []byte) bool {
 
 // SameVariable reports whether two header names may become the same variable in an app, as in CGI's HTTP_X_USER. Case
 // does not count, and some servers turn all punctuation into "_".
-func SameVariable(a []byte, b string) bool {
+func SameVariable(a []byte, b string) bool { return sameVariable(a, b) }
+
+func sameVariable[T string | []byte](a []byte, b T) bool {
 	if len(a) != len(b) {
 		return false
 	}

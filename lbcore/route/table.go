@@ -59,6 +59,8 @@ type host struct {
 type header struct {
 	name, value []byte
 	regex       *regexp.Regexp // if not nil, the value must match this expression instead of being equal
+
+	refuses bool // a request with the header is refused, so every spelling of the name counts; see SameVariable
 }
 
 // Compile makes a Table. The error has all [Problem]s of all rules.
@@ -140,10 +142,10 @@ func newRuleFor(r *Rule, raw bool) rule {
 		c.rewrite = c.regex
 	}
 	for _, h := range r.Headers {
-		c.headers = append(c.headers, header{bytes.ToLower([]byte(h[0])), []byte(h[1]), nil})
+		c.headers = append(c.headers, header{bytes.ToLower([]byte(h[0])), []byte(h[1]), nil, r.refuses()})
 	}
 	for _, h := range r.HeaderRegex {
-		c.headers = append(c.headers, header{bytes.ToLower([]byte(h[0])), nil, regexp.MustCompile(anyByte(h[1]))})
+		c.headers = append(c.headers, header{bytes.ToLower([]byte(h[0])), nil, regexp.MustCompile(anyByte(h[1])), r.refuses()})
 	}
 	for _, expr := range r.QueryRegex {
 		c.queries = append(c.queries, regexp.MustCompile(anyByte(expr)))
@@ -377,12 +379,11 @@ func isAlphanumeric(c byte) bool {
 	return '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
 }
 
-// matches reports whether f has a line with the name and the value that h demands. In names, "_" counts as "-", since
-// some servers cannot tell them apart.
+// matches reports whether f has a line with the name and the value that h demands.
 func (h *header) matches(f Fields) bool {
 	for i := range f.NumFields() {
 		name, value := f.Field(i)
-		if !sameFieldName(name, h.name) {
+		if !h.isNamed(name) {
 			continue
 		}
 		if h.regex != nil && h.regex.Match(value) || h.regex == nil && (len(h.value) == 0 || bytes.Equal(value, h.value)) {
@@ -390,6 +391,15 @@ func (h *header) matches(f Fields) bool {
 		}
 	}
 	return false
+}
+
+// isNamed reports whether a line of that name counts for h. "_" always counts as "-", since most apps cannot tell them apart.
+// Other punctuation counts only in a refusal, so that no client can use it to meet a condition that lets it in.
+func (h *header) isNamed(name []byte) bool {
+	if h.refuses {
+		return sameVariable(name, h.name)
+	}
+	return sameFieldName(name, h.name)
 }
 
 func sameFieldName(name, lower []byte) bool {

@@ -113,7 +113,7 @@ func (h *head) markNamed(option []byte) {
 // sameName compares two field names of equal length, ignoring case.
 func sameName(a, b []byte) bool {
 	for i := range a {
-		if a[i] != b[i] && (fold[a[i]] != fold[b[i]] || a[i] == '_' || b[i] == '_') {
+		if lowerCase(a[i]) != lowerCase(b[i]) {
 			return false
 		}
 	}
@@ -302,6 +302,8 @@ type chunkReader struct {
 	keep    bool   // store the trailer fields; see KeepTrailers
 	trailer []byte // the trailer lines that have been stored so far
 	line    int    // offset in trailer of the line that is being read
+
+	filter TrailerFilter // may be nil
 }
 
 // step takes one byte of framing.
@@ -478,6 +480,14 @@ const notInTrailers = hopByHop | rewritten | forwarded
 // after Reset. The stored fields take at most 8 KiB.
 func (b *BodyReader) KeepTrailers() { b.chunk.keep = true }
 
+// A TrailerFilter names further fields that must not pass as trailers.
+type TrailerFilter interface {
+	DropsTrailer(name []byte) bool
+}
+
+// FilterTrailers makes b leave out the trailer fields that f drops. Call it after Reset.
+func (b *BodyReader) FilterTrailers(f TrailerFilter) { b.chunk.filter = f }
+
 // ExpectTrailers is to be called after Reset, for a body with a length. It says that a trailer section and an empty
 // line follow the content. HTTP/1.1 has no such format: package h2 produces it for an HTTP/2 message that has both a
 // Content-Length and trailers.
@@ -509,7 +519,7 @@ func (b *BodyReader) AppendEnd(dst []byte) []byte {
 // keepLine keeps the trailer line that has just ended, unless its field is not allowed in trailers.
 func (r *chunkReader) keepLine() {
 	name, _, _ := bytes.Cut(r.trailer[r.line:], []byte{':'})
-	if id, alias := lookup(name); alias || notInTrailers.has(id) {
+	if id, alias := lookup(name); alias || notInTrailers.has(id) || r.filter != nil && r.filter.DropsTrailer(name) {
 		r.trailer = r.trailer[:r.line]
 	}
 	r.line = len(r.trailer)

@@ -22,8 +22,8 @@
 //
 //   - A request that two parsers could read differently is refused, never repaired: both or repeated
 //     Content-Length and Transfer-Encoding, codings other than a lone chunked, bare CR or LF, folded lines,
-//     control bytes, white space before a colon, a missing, repeated or odd Host, names that differ from a
-//     known one in "_" for "-".
+//     control bytes, white space before a colon, a missing, repeated or odd Host, names that differ from
+//     Content-Length or Transfer-Encoding only in punctuation.
 //   - The same holds for a response. The exceptions are things that apps often do, and that RFC 9112 allows to
 //     accept: LF alone as line end, the same Content-Length twice, spaces after a chunk's size, and chunks
 //     although there is a Content-Length or the version is 1.0. The chunked framing is then used, and the
@@ -32,6 +32,7 @@
 //     fields and those that Connection names are left out, and so are trailers unless the caller asks for them.
 //     Connection cannot remove Host, framing, or X-Forwarded-*.
 //   - A client that is not trusted cannot say anything about itself through Forwarded or X-Forwarded-*.
+//     Other spellings of known names, such as X_Forwarded_For or X.Real.IP, are dropped from every request.
 //   - Every refusal has a status for the client and a stable name: see [Error]. Every error of a backend is a
 //     502.
 //   - Everything is bounded: see [Limits] for heads; 256 bytes of extensions per chunk; 8 KiB of trailers.

@@ -22,7 +22,7 @@ var flaws = [codes]string{
 	spaceBeforeColon:   "white space in or behind a header's name",
 	badName:            "a header name with a forbidden character",
 	emptyName:          "a header without a name",
-	lookalikeName:      `"_" in a name that apps would take for one with "-"`,
+	lookalikeName:      "a name that apps would take for Content-Length or Transfer-Encoding",
 	hostMissing:        "no Host",
 	hostTwice:          "more than one Host",
 	badHost:            "an invalid Host",

@@ -141,7 +141,7 @@ func AppendRequest(dst []byte, r *Request, f *Forward) []byte {
 	return append(dst, "\r\n"...)
 }
 
-// remove keeps fields of that name from being appended. Case does not matter, and "_" counts as "-".
+// remove keeps fields of that name from being appended. Case does not matter, and all punctuation counts as "-".
 func (h *head) remove(field string) {
 	for i := range h.fields {
 		if name, _ := h.Field(i); len(name) == len(field) && sameFold(name, field) {

@@ -208,16 +208,21 @@ func nameError(c byte) code {
 	return badName
 }
 
-// addField records the field line b[h.line:stop] in h.fields. stop is the offset of the line's terminator.
+// addField records the field line b[h.line:stop] in h.fields. stop is the offset of the line's terminator. A request
+// never passes on an alias of a known field, such as X_Forwarded_For or X.Real.IP, whoever has sent it.
 func (h *head) addField(b []byte, stop int) code {
 	id, alias := lookup(b[h.line:h.mark])
-	// A request field such as X_Real_IP is dropped, and the request is not refused. No proxy spells the name with "_",
-	// but some apps would take the value for the client's address.
-	unsent := alias && id == fieldClientAddress && !h.response
-	if alias && !unsent && !h.response {
-		return lookalikeName
-	}
+	unsent := false
 	if alias {
+		switch {
+		case h.response:
+		case id == fieldContentLength || id == fieldTransferEncoding:
+			return lookalikeName // a proxy in front may have framed the request by it
+		case id == fieldClientAddress:
+			unsent = true // it stays readable, since the caller may expect the client's address under this very name
+		default:
+			return ok // leave it out, so that neither the backend nor the caller takes it for the real field
+		}
 		id = fieldOther
 	}
 	if id != fieldOther {
@@ -289,7 +294,7 @@ const MaxSetFields = 64
 type Fields struct {
 	names []string // the names of the fields to leave out, in lower case
 	lines []byte   // the field lines to add, each with its CRLF
-	fold  bool     // "_" in a name counts as "-"
+	fold  bool     // all punctuation in a name counts as "-"
 }
 
 // Edit lists the header fields to set, add and remove. NewEdit compiles it into Fields.
@@ -302,8 +307,7 @@ type Edit struct {
 // fails if a field is invalid, or is one that this package writes itself.
 func NewFields(list [][2]string) (*Fields, error) { return NewEdit(Edit{Set: list}, false) }
 
-// NewEdit makes Fields for requests or for responses. In requests, "_" in a name counts as "-", since servers
-// that see fields as CGI variables cannot tell the two apart.
+// NewEdit makes Fields for requests or for responses. In requests, all punctuation in a name counts as "-": see fold.
 func NewEdit(e Edit, requests bool) (*Fields, error) {
 	n := len(e.Set) + len(e.Add) + len(e.Remove)
 	if n == 0 {
@@ -384,7 +388,7 @@ func (f *Fields) replaces(h *head) {
 	}
 }
 
-// sameFold reports whether two names of one length are the same. Case does not matter, and "_" counts as "-".
+// sameFold reports whether two names of one length are the same. Case does not matter, and all punctuation counts as "-".
 func sameFold(name []byte, other string) bool {
 	for i, c := range name {
 		if fold[c] != fold[other[i]] {
@@ -530,8 +534,8 @@ var knownNames = func() (t [26][32][]knownName) {
 	return t
 }()
 
-// lookup finds a field's ID. alias says that the name has "_" in place of "-": a backend that sees fields as
-// CGI variables would take it for the real one.
+// lookup finds a field's ID. alias says that the name has other punctuation in place of "-": a backend that sees fields
+// as CGI variables would take it for the real one.
 func lookup(name []byte) (id fieldID, alias bool) {
 	if 0 < len(name) && len(name) < len(knownNames) {
 		for _, known := range knownNames[len(name)][name[0]%32] {
@@ -544,7 +548,16 @@ func lookup(name []byte) (id fieldID, alias bool) {
 	if id == fieldOther && len(name) > len(forwardedPrefix) && fold[name[0]] == forwardedPrefix[0] && isLookalike(name[:len(forwardedPrefix)], forwardedPrefix) {
 		id = fieldForwardedRest
 	}
-	return id, id != fieldOther && bytes.IndexByte(name, '_') >= 0
+	return id, id != fieldOther && hasOtherPunctuation(name)
+}
+
+func hasOtherPunctuation(name []byte) bool {
+	for _, c := range name {
+		if class[c]&isOtherPunctuation != 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // Character classes. The table class holds, for each byte, the bits of the classes to which it belongs.
@@ -554,7 +567,11 @@ const (
 	isHost               // allowed in a host name or IPv4 address: letters, digits, "-", "." and "_"
 	isHex
 	isDigit
+	isOtherPunctuation
 )
+
+// otherPunctuation is what a token may have besides letters, digits and "-".
+const otherPunctuation = "!#$%&'*+.^_`|~"
 
 var class = func() (t [256]uint8) {
 	for c := 0x21; c < 0x7f; c++ {
@@ -569,13 +586,14 @@ var class = func() (t [256]uint8) {
 	set("0123456789", isToken|isHost|isHex|isDigit)
 	set("abcdefABCDEF", isHex)
 	set("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ", isToken|isHost)
-	set("!#$%&'*+-.^_`|~", isToken)
+	set(otherPunctuation, isToken|isOtherPunctuation)
+	set("-", isToken)
 	set("-._", isHost)
 	return t
 }()
 
-// fold maps upper to lower case, and "_" to "-" so that names which a CGI-like backend cannot tell apart
-// (both become HTTP_X_Y) compare equal.
+// fold maps upper to lower case, and all punctuation to "-", so that names which an app cannot tell apart compare equal.
+// CGI and WSGI turn both X-Y and X_Y into HTTP_X_Y. PHP does the same to X.Y, and some servers to any punctuation.
 var fold = func() (t [256]byte) {
 	for c := range t {
 		t[c] = byte(c)
@@ -583,12 +601,14 @@ var fold = func() (t [256]byte) {
 	for c := 'A'; c <= 'Z'; c++ {
 		t[c] = byte(c - 'A' + 'a')
 	}
-	t['_'] = '-'
+	for _, c := range otherPunctuation {
+		t[c] = '-'
+	}
 	return t
 }()
 
-// isLookalike reports whether b equals the string lower, ignoring case and reading "_" as "-". Both must have the same
-// length.
+// isLookalike reports whether b equals the string lower, ignoring case and reading all punctuation as "-". Both must
+// have the same length.
 func isLookalike(b []byte, lower string) bool {
 	for i, c := range b {
 		if fold[c] != lower[i] {
@@ -604,11 +624,18 @@ func equalFold(b []byte, lower string) bool {
 		return false
 	}
 	for i, c := range b {
-		if fold[c] != lower[i] || c == '_' && lower[i] == '-' {
+		if lowerCase(c) != lower[i] {
 			return false
 		}
 	}
 	return true
+}
+
+func lowerCase(c byte) byte {
+	if 'A' <= c && c <= 'Z' {
+		return c + 'a' - 'A'
+	}
+	return c
 }
 
 // tokenOnly reports whether b, which is not empty, is a token.

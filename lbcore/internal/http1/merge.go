@@ -9,7 +9,8 @@ import (
 
 // This file combines several Fields into one, for a single message.
 
-// Reset empties f, and keeps its memory. requests says that f will edit a request, where "_" in a name counts as "-".
+// Reset empties f, and keeps its memory. requests says that f will edit a request, where all punctuation in a name
+// counts as "-".
 func (f *Fields) Reset(requests bool) {
 	f.names, f.lines, f.fold = f.names[:0], f.lines[:0], requests
 }
@@ -127,13 +128,26 @@ func (h *head) DropMatching(patterns []*regexp.Regexp) {
 	}
 }
 
+// MatchesRequestName reports whether DropMatching would drop a request's field of that name.
+func MatchesRequestName(patterns []*regexp.Regexp, name []byte) bool {
+	return slices.ContainsFunc(patterns, func(p *regexp.Regexp) bool { return p.Match(name) || matchesWithDashes(p, name) })
+}
+
 func matchesWithDashes(p *regexp.Regexp, name []byte) bool {
-	const punctuation = "!#$%&'*+.^_`|~"
 	dash := func(r rune) rune {
-		if strings.ContainsRune(punctuation, r) {
+		if strings.ContainsRune(otherPunctuation, r) {
 			return '-'
 		}
 		return r
 	}
-	return bytes.ContainsAny(name, punctuation) && p.Match(bytes.Map(dash, name))
+	return hasOtherPunctuation(name) && p.Match(bytes.Map(dash, name))
+}
+
+// FoldName returns the form that all spellings of a field's name share: in lower case, with "-" for all punctuation.
+func FoldName(name string) string {
+	folded := []byte(name)
+	for i, c := range folded {
+		folded[i] = fold[c]
+	}
+	return string(folded)
 }
