@@ -19,6 +19,7 @@ func newAttachFilter(v *frontendView, rule *ruleAction) filter {
 	}
 	return filterFunc(func(x *exchange) step {
 		x.fitting |= set
+		x.widened &^= set
 		return proceed
 	})
 }

@@ -26,7 +26,7 @@ func newCORSFilter(v *frontendView, _ *ruleAction) filter {
 		return nil
 	}
 	return filterFunc(func(x *exchange) step {
-		allowed := x.prepareCORS(x.fitting)
+		allowed := x.prepareCORS(x.fittingWhole())
 		if x.cors.policy == nil || string(x.req.Method) != "OPTIONS" {
 			return proceed
 		}
@@ -100,6 +100,7 @@ func (x *exchange) prepareEarlyCORS() {
 	r := x.routeRequest()
 	r.Source = x.view.forwarded.source(netip.AddrFrom16(x.c.peer).Unmap(), &x.req)
 	set, _ := t.conditions.Match(&r, &x.w.routing) // the set is empty if the path is ambiguous
+	set &^= t.conditions.Widened(set, &r, &x.w.routing)
 	x.prepareCORS(set &^ t.conditions.AfterSignIn() & t.where(func(f *route.Filter) bool { return f.AppliesTo(nil, x.view.cfg.Pool) }))
 }
 

@@ -9,7 +9,7 @@ type guardState struct {
 	guards []int // indexes of the rules that do not route the request, but whose protection it must still pass
 }
 
-// newRewrittenMatcher adds to x.fitting the filter entries that protect the path to which the rule rewrites the
+// newRewrittenMatcher applies the protection of the filter entries that cover the path to which the rule rewrites the
 // request.
 func newRewrittenMatcher(v *frontendView, rule *ruleAction) filter {
 	if v.table == nil || rule == nil {
@@ -32,14 +32,15 @@ func newRewrittenMatcher(v *frontendView, rule *ruleAction) filter {
 		if !ok {
 			return x.badRequest("ambiguous_path")
 		}
-		x.fitting |= set
+		x.addProtection(set)
 		return proceed
 	})
 }
 
 func (v *frontendView) hasGuards() bool { return v.rules != nil && v.rules.table.HasGuards() }
 
-// newGuardAttachFilter adds to x.fitting the filter entries that the request's guards name in route.Rule.Filters.
+// newGuardAttachFilter applies the protection of the filter entries that the request's guards name in
+// route.Rule.Filters.
 func newGuardAttachFilter(v *frontendView, _ *ruleAction) filter {
 	if !v.hasGuards() {
 		return nil
@@ -50,7 +51,7 @@ func newGuardAttachFilter(v *frontendView, _ *ruleAction) filter {
 			if !ok {
 				return x.reject(503, "no_filter")
 			}
-			x.fitting |= set
+			x.addProtection(set)
 		}
 		return proceed
 	})

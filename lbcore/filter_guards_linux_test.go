@@ -119,3 +119,40 @@ func TestOnlyALowerLimitOfTheBodyCoversOtherSpellings(t *testing.T) {
 	}
 	http.DefaultClient.CloseIdleConnections()
 }
+
+// On a server that tells letter case apart, /Static/me may be somebody's own page.
+func TestOnlyTheKeysThatProtectCoverOtherPaths(t *testing.T) {
+	for _, attached := range []bool{false, true} {
+		l := identityBed(t)
+		static := route.Filter{
+			Name: "static", Prefixes: []string{"/static"}, Auth: "staff", Attached: attached,
+			FormatRequest:  [][2]string{{"X-User", "%[user]"}},
+			SetResponse:    [][2]string{{"Cache-Control", "public"}},
+			FormatResponse: [][2]string{{"X-Server", "%s"}},
+			AllowOrigins:   []string{"*"},
+		}
+		l.fe.Filters = []route.Filter{static}
+		l.fe.Rules = []route.Rule{{Name: "v2", Prefixes: []string{"/v2"}, ReplacePrefix: "/"}}
+		if attached {
+			l.fe.Rules = append(l.fe.Rules, route.Rule{Name: "static", Prefixes: static.Prefixes, Filters: []string{"static"}})
+		}
+		must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
+		for path, whole := range map[string]bool{"/static/a": true, "/%73tatic/a": true, "/Static/me": false, "/v2/static/me": false} {
+			l.expectStatus(t, 401, "www", path, "")
+			header, seen := l.expectStatus(t, 200, "www", path, "Origin: https://a.example\r\n"+basic("ann", "secret"))
+			if seen != "X-User: ann" {
+				t.Errorf("%s: the app has seen %q", path, seen)
+			}
+			for _, name := range []string{"Cache-Control", "X-Server", "Access-Control-Allow-Origin"} {
+				if _, has := header[name]; has != whole {
+					t.Errorf("%s, attached %v: %s is %q", path, attached, name, header[name])
+				}
+			}
+		}
+
+		l.fe.Filters[0].RequireBackends = []route.Required{{Pool: "web", Count: 2}}
+		must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
+		l.expectStatus(t, 503, "www", "/static/a", basic("ann", "secret"))
+		l.expectStatus(t, 200, "www", "/Static/me", basic("ann", "secret"))
+	}
+}

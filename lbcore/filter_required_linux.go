@@ -10,7 +10,7 @@ func newRequiredBackendsFilter(v *frontendView, _ *ruleAction) filter {
 		return nil
 	}
 	return filterFunc(func(x *exchange) step {
-		for e := range v.table.each(x.fitting & own) {
+		for e := range v.table.each(x.fittingWhole() & own) {
 			for _, r := range e.RequireBackends {
 				if p := v.table.pools[r.Pool]; p == nil || p.view.Load().up() < r.Count {
 					x.rec.setTermination(byLocalReply, inRequest, "require_backends")

@@ -14,12 +14,22 @@ import (
 // tableState is what a request remembers of the entries of FrontendConfig.Filters.
 type tableState struct {
 	fitting  uint64 // the entries that apply to the request, as a bit set
+	widened  uint64 // the entries of which only the route.Filter.Protection may apply
 	verified uint64 // the entries whose password check has begun or passed
 	signedIn uint64 // the entries whose sign-in service has been asked
 
 	ownClientTimeout time.Duration // an entry's ClientTimeout; 0: the frontend's timeout applies
 
 	signInRequest, signInResponse *http1.Fields // header changes that the sign-in services have asked for
+}
+
+// fittingWhole returns the entries that apply to the request with all their keys, and not only with those that protect.
+func (s *tableState) fittingWhole() uint64 { return s.fitting &^ s.widened }
+
+// addProtection applies the protection of a set of entries. An entry that already applies whole stays so.
+func (s *tableState) addProtection(set uint64) {
+	s.widened |= set &^ s.fitting
+	s.fitting |= set
 }
 
 // newTableMatcher sets x.fitting to the entries whose conditions match the request. It must run before the router: both
@@ -33,6 +43,7 @@ func newTableMatcher(v *frontendView) filter {
 		if x.fitting, ok = v.table.conditions.Match(&r, &x.w.routing); !ok {
 			return x.badRequest("ambiguous_path")
 		}
+		x.widened = v.table.conditions.Widened(x.fitting, &r, &x.w.routing)
 		return proceed
 	})
 }
@@ -88,7 +99,7 @@ func (x *exchange) serverTimeout() time.Duration {
 	if x.fitting == 0 {
 		return d
 	}
-	for e := range x.view.table.each(x.fitting) {
+	for e := range x.view.table.each(x.fittingWhole()) {
 		if e.ServerTimeout != 0 {
 			d = e.ServerTimeout
 		}
@@ -142,11 +153,11 @@ func (x *exchange) responseChanges(p *http1.Response) *http1.Fields {
 	f.Merge(x.responseEdits)
 	if p != nil {
 		f.Merge(x.signInResponse)
-		for e := range x.view.table.each(x.fitting) {
+		for e := range x.view.table.each(x.fittingWhole()) {
 			p.DropMatching(e.response.dropped)
 		}
 	}
-	for e := range x.view.table.each(x.fitting) {
+	for e := range x.view.table.each(x.fittingWhole()) {
 		f.Merge(e.response.fields)
 		if p != nil {
 			x.setFormatted(f, e.response.formatted, false)

@@ -22,7 +22,7 @@ func newClientTimeoutFilter(v *frontendView, _ *ruleAction) filter {
 }
 
 func (f clientTimeoutFilter) onRequest(x *exchange) step {
-	if set := x.fitting & uint64(f); set != 0 {
+	if set := x.fittingWhole() & uint64(f); set != 0 {
 		x.ownClientTimeout = x.view.table.entries[bits.Len64(set)-1].ClientTimeout
 		if s := x.c.via.stream; s != nil {
 			s.h.longestTimeout = max(s.h.longestTimeout, x.ownClientTimeout)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -280,6 +281,7 @@ type Filters struct {
 	guards     []*guard // one entry for each filter; nil unless the filter protects certain paths
 	guarding   bool     // at least one entry of guards is not nil
 	protective uint64   // bit i is set if filter i protects; see Filter.protects
+	mixed      uint64   // bit i is set if filter i has a guard, and more than its Filter.Protection
 	byPath     uint64   // bit i is set if filter i has a condition on the path
 	attached   uint64   // bit i is set if filter i is Attached
 
@@ -322,6 +324,9 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 		t.given = append(t.given, f)
 		if t.guards = append(t.guards, nil); t.rules[i].byPath && f.guards() && !f.Attached {
 			t.guards[i], t.guarding = new(newGuard(t.rules[i], i)), true
+			if !reflect.DeepEqual(f, f.Protection()) {
+				t.mixed |= 1 << i
+			}
 		}
 		if !f.Attached && names.ReadBy(&f.Rule) != "" {
 			t.afterSignIn |= 1 << i
@@ -347,7 +352,7 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 // Servers may read a path in several ways (see the package comment), and a filter applies if it fits any of these
 // readings. ok is false if the request must be refused: its path has a dot segment, or a filter that protects (see
 // Filter.protects) fits only some of the readings. A filter that can refuse a client also fits its paths in other
-// letter case, and with or without a final slash.
+// letter case, and with or without a final slash: see [Filters.Widened].
 func (t *Filters) Match(r *Request, s *Scratch) (set uint64, ok bool) {
 	s.host = plainHost(s.host[:0], r.Host)
 	if t.byPath == 0 || len(r.Path) == 0 || r.Path[0] != '/' {

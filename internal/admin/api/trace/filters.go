@@ -30,10 +30,14 @@ func (q *request) applyFilters(
 		a.Outcome, a.Status, a.Why = "refused", 400, "the path has a dot segment, or can be read in ways that meet different filters"
 		return true, nil
 	}
+	widened := table.Widened(set, &q.r, new(route.Scratch))
 	var applying []route.Filter
 	undecided := map[string]bool{}
 	for i, f := range filters {
 		if set&(1<<i) != 0 && f.AppliesTo(rule, pool) {
+			if widened&(1<<i) != 0 {
+				f = f.Protection()
+			}
 			if table.AfterSignIn()&(1<<i) != 0 {
 				undecided[f.Name], f.CORS = true, route.CORS{}
 			}

@@ -47,3 +47,21 @@ func TestProtectionOfOtherSpellingsIsExplained(t *testing.T) {
 		}
 	}
 }
+
+func TestAnotherSpellingShowsOnlyTheEffectsThatProtect(t *testing.T) {
+	routes := []settings.Routes{{Frontend: "f", Listen: ":80", Pool: "web", Filters: []route.Filter{{
+		Name: "static", Prefixes: []string{"/static"}, Auth: "staff", SetResponse: [][2]string{{"Cache-Control", "public"}},
+	}}}}
+	for path, want := range map[string]string{
+		"/static/a":  "[{static [demands a password of staff sets response header Cache-Control]}]",
+		"/Static/me": "[{static [demands a password of staff]}]",
+	} {
+		a, err := trace.Explain(routes, trace.Query{URL: "http://www" + path})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprint(a.Filters); got != want {
+			t.Errorf("%s: %s, want %s", path, got, want)
+		}
+	}
+}

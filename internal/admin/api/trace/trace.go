@@ -312,6 +312,9 @@ func (q *request) explain(f settings.Routes) (*Result, error) {
 	denied := ""
 	for _, filter := range f.Filters {
 		if slices.Contains(attached, filter.Name) {
+			if !slices.Contains(rule.Filters, filter.Name) {
+				filter = filter.Protection()
+			}
 			a.Filters, denied = append(a.Filters, Filter{filter.Name, filter.Effects()}), cmp.Or(denied, q.deniedBy(&filter))
 		}
 	}
