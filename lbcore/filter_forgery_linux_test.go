@@ -194,3 +194,22 @@ func TestOnlyARefusalReadsEverySpellingOfAHeader(t *testing.T) {
 	l.expectStatus(t, 403, "www", "/admin", "X.Role: admin\r\n")
 	l.expectStatus(t, 200, "www", "/", "X.Role: staff\r\n")
 }
+
+func TestASignInServiceGetsNoForgedHeader(t *testing.T) {
+	l := identityBed(t)
+	service := l.pool
+	service.Name = "auth"
+	must(t, l.SetPools([]lbcore.PoolConfig{l.pool, service}))
+	must(t, l.Pool("auth").Set(one(httpBackend(t, "auth", func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(http.StatusUnauthorized)
+		showForged(w, r)
+	}))))
+	testenv.Until(t, "both up", func() bool { s := l.Snapshot(); return s.Pools[0].Up == 1 && s.Pools[1].Up == 1 })
+	l.fe.Rules, l.fe.Trusted = nil, loopbackProxies
+	l.fe.Filters = []route.Filter{{Name: "sign-in", ForwardAuth: &route.ForwardAuth{Pool: "auth", Path: "/", Timeout: time.Minute}}}
+	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe, signingFrontend(t, l, "X-User")}))
+	const sent = "X.Original.Url: forged\r\nX.Forwarded.Uri: forged\r\nTrue.Client.IP: forged\r\nX-User: forged\r\nTrue-Client-IP: kept\r\n"
+	if _, seen := l.expectStatus(t, 401, "www", "/", sent); seen != "true-client-ip" {
+		t.Errorf("the service has seen %q", seen)
+	}
+}

@@ -5,8 +5,6 @@ import (
 	"math/bits"
 	"net/textproto"
 	"slices"
-
-	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
 // newForwardAuthFilter asks the sign-in service (route.ForwardAuth) of each matching filter entry, one after the other,
@@ -78,7 +76,7 @@ func (x *exchange) signInHeader(a *forwardAuth) textproto.MIMEHeader {
 	trusted := x.fromTrustedProxy()
 	for i := range r.NumFields() {
 		name, value := r.Field(i)
-		forged := t.identityHeaders.Contains(name) || t.signInHeaders.Contains(name) || !trusted && http1.NamesClientAddress(name)
+		forged := t.identityHeaders.Contains(name) || t.signInHeaders.Contains(name) || x.view.vouched.forgedAnywhere(name, trusted)
 		if !forged && !a.withholds(string(name)) {
 			h.Add(string(name), string(value))
 		}

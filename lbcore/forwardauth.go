@@ -161,7 +161,7 @@ func isCredential(name string) bool {
 // proxy or the service may set the header, or if it would make the response depend on the client's cache or content
 // codings.
 func (a *forwardAuth) withholds(name string) bool {
-	switch name = strings.ReplaceAll(strings.ToLower(name), "_", "-"); name {
+	switch name = http1.FoldName(name); name {
 	case "host", "expect", "range", "accept-encoding", "proxy", "forwarded", "x-real-ip":
 		return true
 	}

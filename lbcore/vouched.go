@@ -47,6 +47,14 @@ func (h *reservedHeaders) forged(name []byte, trusted bool) bool {
 	return h.proxied.Contains(name) && !(trusted && slices.ContainsFunc(h.proxied, isExactly))
 }
 
+// forgedAnywhere reports whether a sender must not pass a header of that name, whichever pool gets the request.
+func (v vouchedHeaders) forgedAnywhere(name []byte, trusted bool) bool {
+	if http1.NamesClientAddress(name) && !(trusted && strings.EqualFold(string(name), http1.FoldName(string(name)))) {
+		return true
+	}
+	return v.everywhere.forged(name, trusted)
+}
+
 // toPools returns the headers that are reserved in the requests to any of these pools.
 func (v vouchedHeaders) toPools(pools []string) (h reservedHeaders) {
 	h.add(v.everywhere)
