@@ -111,6 +111,48 @@ func TestNamesAreLookedUp(t *testing.T) {
 	}
 }
 
+func TestAnSRVTargetMayBeAnAddress(t *testing.T) {
+	for _, tc := range []struct {
+		targets []string // each has a later priority than the one before
+		want    string
+	}{
+		{[]string{"10.0.0.7."}, "10.0.0.7:1"},
+		{[]string{`10\.0\.0\.7.`}, "10.0.0.7:1"},
+		{[]string{`10\.0\.0\.7\..`}, "10.0.0.7:1"},
+		{[]string{"fd00::7."}, "[fd00::7]:1"},
+		{[]string{"[FD00::7]."}, "[fd00::7]:1"},
+		{[]string{"::ffff:10.0.0.7."}, "10.0.0.7:1"},
+		{[]string{"10.0.0.7.", "a.test.", "fd00::7."}, "10.0.0.7:1 10.0.0.1:2:backup [fd00::7]:3:backup"},
+		{[]string{"a.test.", `10\.0\.0\.7.`}, "10.0.0.1:1 10.0.0.7:2:backup"},
+		{[]string{"10.0.0.256.", ".", "10.0.0.7."}, "10.0.0.7:3"},
+	} {
+		at := server(t, func(w dns.ResponseWriter, q *dns.Msg) {
+			a := new(dns.Msg).SetReply(q)
+			asked := q.Question[0]
+			header := dns.RR_Header{Name: asked.Name, Rrtype: asked.Qtype, Class: dns.ClassINET, Ttl: 30}
+			switch {
+			case asked.Qtype == dns.TypeSRV:
+				for i, target := range tc.targets {
+					a.Answer = append(a.Answer, &dns.SRV{Hdr: header, Priority: uint16(i), Port: uint16(i + 1), Target: target})
+				}
+			case asked.Name != "a.test.":
+				a.Rcode = dns.RcodeRefused
+			case asked.Qtype == dns.TypeA:
+				a.Answer = append(a.Answer, &dns.A{Hdr: header, A: net.IPv4(10, 0, 0, 1)})
+			}
+			w.WriteMsg(a)
+		})
+		a, err := Resolver{Servers: []string{at}}.once(t.Context(), "_http._tcp.app.test")
+		var got []string
+		for _, one := range a.Targets {
+			got = append(got, netip.AddrPortFrom(one.Addr, one.Port).String()+map[bool]string{true: ":backup"}[one.Backup])
+		}
+		if got := strings.Join(got, " "); got != tc.want || err != nil {
+			t.Errorf("%q: %s, %v, want %s", tc.targets, got, err, tc.want)
+		}
+	}
+}
+
 func TestSRVPrioritiesAndWeights(t *testing.T) {
 	for _, tc := range []struct {
 		why     string

@@ -50,6 +50,8 @@ type question struct {
 	noName bool          // the name does not exist
 	found  bool          // the answer has a record of this type
 	ttl    time.Duration // the shortest in the answer
+
+	byAddress []*net.SRV // the SRV records whose target is an IP address
 }
 
 func (r Resolver) newLookup(ctx context.Context, name string) *lookup {
@@ -131,8 +133,33 @@ func (l *lookup) services() ([]*net.SRV, time.Duration, error) {
 	if len(records) == 0 { // otherwise an error only says that invalid targets were left out
 		return nil, 0, l.whyNone(err)
 	}
-	_, ttl := l.found()
+	name, ttl := l.found()
+	for _, q := range l.questions {
+		if q.Name == name {
+			records = append(records, q.byAddress...)
+		}
+	}
+	slices.SortFunc(records, func(x, y *net.SRV) int { return cmp.Compare(x.Priority, y.Priority) })
 	return records, ttl, nil
+}
+
+// takeAddressTargets returns the SRV records whose target is an IP address. RFC 2782 asks for a name, and Go's resolver
+// drops such records, but registries publish them. In the answer their target becomes ".", which means none, so the
+// resolver still sees that the name has records.
+func takeAddressTargets(answer []dns.RR) (records []*net.SRV) {
+	for _, rr := range answer {
+		s, ok := rr.(*dns.SRV)
+		if !ok {
+			continue
+		}
+		// The dots are escaped if the server has sent the address as one label.
+		target := strings.Trim(strings.ReplaceAll(s.Target, `\.`, "."), "[].")
+		if addr, err := netip.ParseAddr(target); err == nil {
+			records = append(records, &net.SRV{Target: addr.String(), Port: s.Port, Priority: s.Priority, Weight: s.Weight})
+			s.Target = "."
+		}
+	}
+	return records
 }
 
 // knownNow returns known for the next lookup.
@@ -239,6 +266,7 @@ func (l *lookup) answer(query *dns.Msg, how transport) (*dns.Msg, error) {
 		q.found = q.found || rr.Header().Rrtype == q.Qtype && !q.noName
 		q.ttl = min(q.ttl, time.Duration(rr.Header().Ttl)*time.Second)
 	}
+	q.byAddress = takeAddressTargets(a.Answer)
 	out := new(dns.Msg).SetRcode(query, a.Rcode)
 	out.Answer, out.RecursionAvailable, out.Compress = a.Answer, true, true
 	return out, nil
