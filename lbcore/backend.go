@@ -101,6 +101,8 @@ type healthStatus struct {
 	alive   bool   // the last check could connect, or the backend has answered a request since the check before
 	answers uint64 // the value of Backend.answers at the last check
 
+	portClosed bool // only with KeepPresent: see Backend.hasClosedPort
+
 	lastFault fault
 }
 
@@ -337,7 +339,7 @@ func (b *Backend) snapshot() BackendSnapshot {
 	}
 	s.Ejections, s.Spared, s.Full = b.ejections.Load(), b.spared(st), st.full
 	s.Suspect, s.StickyOnly = st.suspect, b.stickOnly.Load()
-	s.Busy, s.SentSurplus = b.busy(st), b.sentSurplus.Load()
+	s.Busy, s.Finishing, s.SentSurplus = b.busy(st), b.finishing(st), b.sentSurplus.Load()
 	f := b.fallsNow()
 	s.Falls, s.BadChecksWhenUp = f.count, f.failedWhenUp
 	s.Checks, s.BadChecks = b.checks.Load(), b.failedChecks.Load()

@@ -171,9 +171,13 @@ func (v *poolView) checkKind() string {
 // more than connect, and that uses the same port as requests do.
 func (b *Backend) isAskedByCheck() bool {
 	v := b.pool.view.Load()
+	return v.checksServingPort(b) && v.checkKind() != string(check.TCP) && !b.unchecked.Load()
+}
+
+// checksServingPort reports whether the check is known to connect to the same port as requests do.
+func (v *poolView) checksServingPort(b *Backend) bool {
 	port := cmp.Or(uint16(b.checkPort.Load()), v.cfg.Check.Port, b.addr.Port())
-	asks := v.cfg.Check.Checker == nil && v.checkKind() != string(check.TCP)
-	return asks && port == b.addr.Port() && !b.unchecked.Load()
+	return v.cfg.Check.Checker == nil && port == b.addr.Port()
 }
 
 func (v *poolView) checkOnce(ctx context.Context, b *Backend) error {
@@ -229,6 +233,7 @@ func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	st.silence = found == timedOut
 	st.answers = b.answers()
 	st.alive = connected || st.answers != old.answers
+	st.portClosed = b.hasClosedPort(old, err)
 	recovered := st.passes() && !old.passes()
 	if recovered {
 		st.lastFault.end = st.checked
@@ -253,7 +258,7 @@ func (b *Backend) publishStatus(st *healthStatus, changed bool) {
 	case st.suspect && !old.suspect:
 		b.pool.refresh()
 		b.pool.proxy.engine.backendSuspect(b)
-	case st.suspect != old.suspect, old.checked.IsZero(), !st.up && st.refused != old.refused:
+	case st.suspect != old.suspect, old.checked.IsZero(), !st.up && st.refused != old.refused, st.portClosed != old.portClosed:
 		b.pool.refresh()
 	case (st.reason == "") != (old.reason == ""):
 		b.pool.proxy.notifyChange()

@@ -271,7 +271,9 @@ func (c *checker) start(b *Backend) {
 	s.phase = checkYoung
 	c.young++
 	c.timers.set(b, s.began+min(slowCheck, s.cfg.Timeout/2))
-	if !c.sockets.start(b, view) {
+	if view.probesPort(b) {
+		c.inGoroutine(b, func(ctx context.Context) error { return b.probePort(ctx, view.checkOnce(ctx, b)) })
+	} else if !c.sockets.start(b, view) {
 		c.inGoroutine(b, func(ctx context.Context) error { return view.checkOnce(ctx, b) })
 	}
 }

@@ -12,7 +12,7 @@ import (
 // backend accepts a shared result only if that check began after its own became due.
 //
 // Settings are the same if they send and expect the same data, with the same interval, jitter and timeout. Checks that
-// use TLS, a Unix socket or a Checker are never shared.
+// use TLS, a Unix socket or a Checker, or that probe a second port, are never shared.
 
 // checkKey is equal for backends that can share their checks.
 type checkKey struct {
@@ -54,7 +54,7 @@ type checkResult struct {
 // share attaches b to the sharedCheck that fits its current configuration, or detaches b if its check cannot be shared.
 func (c *checker) share(b *Backend, v *poolView) {
 	s, key := &b.checking, checkKey{b.addr, uint16(b.checkPort.Load()), b.pool.checkID.of(&v.cfg.Check)}
-	can := v.cfg.Check.Checker == nil && v.checkTLS == nil && b.socket == ""
+	can := v.cfg.Check.Checker == nil && v.checkTLS == nil && b.socket == "" && !v.probesPort(b)
 	if can && s.shared != nil && s.shared.key == key {
 		return
 	}

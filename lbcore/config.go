@@ -432,7 +432,8 @@ type PoolConfig struct {
 	// Failback says what happens when a preferred backend returns. Empty means FailbackNew.
 	Failback Failback
 	// KeepPresent lets the selected backend keep its connections while it is down, until another backend is selected.
-	// It needs FailbackAll.
+	// A backend that has closed its port keeps them even then, since it is stopping and only finishes them. KeepPresent
+	// needs FailbackAll.
 	KeepPresent bool
 	// ErrorPages take precedence over those of the frontend, once a request has been given to this pool.
 	ErrorPages map[int]ErrorPage

@@ -139,7 +139,7 @@ package lbcore
 //
 //	public API          proxy, config, frontend, netlistener, snapshot
 //	event loops         engine, engine_other, stop
-//	pools               pool, backend, servers, sticky, failback, retry_budget, prefork
+//	pools               pool, backend, servers, sticky, failback, finishing, retry_budget, prefork
 //	health of backends  health, check, checker, checkshared, checksockets, outlier, silence
 //	HTTP/2 and HTTP/3   protocols, http2client, http2upstream, http3
 //	TLS                 tls, tlshosts, tlsname, tlslog, tlscause, acme

@@ -192,12 +192,13 @@ func (p *Pool) presentTiers(t tiers) tiers {
 }
 
 // closeLost closes the connections of the backends that have just gone down in a pool with CloseOnDown, or have just
-// been replaced as the selected backend. With KeepPresent, only the latter counts. p.mu is held.
+// been replaced as the selected backend. With KeepPresent, only the latter counts, and not for a backend that is
+// finishing. p.mu is held.
 func (p *Pool) closeLost() {
 	for _, b := range p.backends {
 		st := b.status.Load()
 		failed := !st.up && !st.checked.IsZero() && !b.spared(st)
-		lost := p.cfg.CloseOnDown && !p.cfg.KeepPresent && failed || p.replaced(b.address)
+		lost := p.cfg.CloseOnDown && !p.cfg.KeepPresent && failed || p.replaced(b.address) && !b.finishing(st)
 		if was := b.lost.Swap(lost); lost && !was {
 			p.proxy.engine.closeBackend(b)
 		}

@@ -178,7 +178,10 @@ func (p *Pool) inMaintenance() []BackendConfig {
 	if !p.cfg.CloseOnDown {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(p.maintenance), func(c BackendConfig) bool { return p.replaced(c.address) })
+	return slices.DeleteFunc(slices.Clone(p.maintenance), func(c BackendConfig) bool {
+		finishing := func(b *Backend) bool { return b.id == c.ID && b.finishing(b.status.Load()) }
+		return p.replaced(c.address) && !slices.ContainsFunc(p.backends, finishing)
+	})
 }
 
 // replace makes set and p.maintenance the backends of the pool, and publishes the change. p.mu is held.

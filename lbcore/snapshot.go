@@ -94,6 +94,7 @@ type BackendSnapshot struct {
 	Counters     BackendCounters
 
 	Spared    bool // the backend is down here, but keeps its connections since another balancer sees it up: see PeerView.Up
+	Finishing bool // the backend keeps its connections even if another one is selected: see PoolConfig.KeepPresent
 	InReserve bool // the backend is a backup that the pool does not need now, so it gets no requests even if it is up
 	Full      bool // the server refused the last check for having too many connections; with CloseOnDown it stays up
 

@@ -536,7 +536,7 @@ type ForwardBackend struct {
 	Failed bool           `json:"failed,omitempty"` // it is down after a check; a new proxy has not checked its backends yet
 
 	Spared   bool `json:"spared,omitempty"`   // it has failed, but keeps its TCP connections
-	Replaced bool `json:"replaced,omitempty"` // another backend has all connections
+	Replaced bool `json:"replaced,omitempty"` // its connections end, since another backend is to have all
 	Pending  bool `json:"pending,omitempty"`  // it is down only because its first check has not ended
 
 	Vacant int `json:"vacant,omitempty"` // the weight that it will have again, while it is down or drains

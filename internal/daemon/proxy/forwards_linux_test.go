@@ -92,6 +92,17 @@ func TestAServerThatGetsAnotherIDIsNeverReportedAsReplaced(t *testing.T) {
 	}
 }
 
+func TestTheKernelKeepsTheSessionsOfAFinishingServer(t *testing.T) {
+	for _, state := range []lbcore.State{lbcore.StateDown, lbcore.StateUp} {
+		b := lbcore.BackendSnapshot{ID: "a", State: state, Weight: 100, Share: 100, CheckedAt: time.Unix(1, 0), BadChecks: 3, Finishing: true}
+		pool := lbcore.PoolSnapshot{Name: "db", Present: "b", KeepPresent: true, Backends: []lbcore.BackendSnapshot{b}}
+		got := forwards([]settings.Frontend{{Listen: ":80", Pool: "db"}}, lbcore.Snapshot{Pools: []lbcore.PoolSnapshot{pool}})[0].Backends[0]
+		if !got.Spared || got.Replaced || got.Weight+got.Vacant > 0 {
+			t.Errorf("%s: %+v", state, got)
+		}
+	}
+}
+
 func TestTheKernelSparesOnlyThePresentServerOfAPoolThatKeepsIt(t *testing.T) {
 	failed := lbcore.BackendSnapshot{ID: "a", State: lbcore.StateDown, CheckedAt: time.Unix(1, 0), BadChecks: 3}
 	for _, tc := range []struct {

@@ -188,12 +188,14 @@ func forwards(frontends []settings.Frontend, snapshot lbcore.Snapshot) (all []ip
 				}
 				be := ipc.ForwardBackend{ID: b.ID, Addr: b.Addr, State: string(b.State)}
 				be.Failed = b.State == lbcore.StateDown && b.BadChecks > 0 && !b.CheckedAt.IsZero()
-				be.Spared, be.Replaced = b.Spared || pool.KeepPresent && b.ID == pool.Present, pool.Present != "" && b.ID != pool.Present
-				be.Pending = b.State == lbcore.StateDown && b.CheckedAt.IsZero() && !b.Drain && !be.Replaced
-				passedOver := b.InReserve || b.Avoided || b.StickyOnly || be.Replaced
+				notPresent := pool.Present != "" && b.ID != pool.Present
+				be.Spared = b.Spared || b.Finishing || pool.KeepPresent && b.ID == pool.Present
+				be.Replaced = notPresent && !b.Finishing
+				be.Pending = b.State == lbcore.StateDown && b.CheckedAt.IsZero() && !b.Drain && !notPresent
+				passedOver := b.InReserve || b.Avoided || b.StickyOnly || notPresent
 				if b.State == lbcore.StateUp && !passedOver {
 					be.Weight = forwardWeight(b.Weight, b.Share)
-				} else if !b.InReserve && !be.Replaced {
+				} else if !b.InReserve && !notPresent {
 					be.Vacant = b.Weight
 				}
 				out.Backends = append(out.Backends, be)

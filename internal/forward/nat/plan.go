@@ -72,7 +72,7 @@ type Backend struct {
 	Vacant int  // the weight that it will have again, while it is down or drains
 	Failed bool // its checks have failed
 
-	Spared   bool // it keeps its TCP connections though it has failed, since another balancer sees it up or no backend has replaced it
+	Spared   bool // it keeps its TCP connections though it has failed, as when another balancer sees it up
 	Replaced bool // its connections end, since another backend is to have all
 }
 
