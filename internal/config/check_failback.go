@@ -39,7 +39,7 @@ func poolUses(raw *rawConfig) map[string]poolUse {
 	return uses
 }
 
-// chooseFailback sets Failback, OneBackup, CloseOnDown and KeepPresent of a pool whose backends have been parsed.
+// chooseFailback sets Failback, FailbackImplied, OneBackup, CloseOnDown and KeepPresent of a pool whose backends have been parsed.
 //
 // Outside HTTP, the servers may be those of a database or a broker, of which only one may be in use at a time. So there the
 // defaults keep all sessions at one server. They give way to each key of the file that says otherwise. They also leave
@@ -53,7 +53,7 @@ func (p *Pool) chooseFailback(raw *rawPool, use poolUse) {
 	keepsSessions := raw.CloseOnDown.Set && !raw.CloseOnDown.V
 	if oneServer && !raw.Failback.Set && !keepsSessions && p.usesOneServerAtATime() {
 		// The default is there to prevent two writers. That needs no session to end before another server takes over.
-		failback, p.KeepPresent = "all", !raw.CloseOnDown.Set
+		failback, p.FailbackImplied, p.KeepPresent = "all", true, !raw.CloseOnDown.Set
 	}
 	p.CloseOnDown = raw.CloseOnDown.V
 	if failback == "all" || failback == "never" {

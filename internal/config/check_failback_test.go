@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -50,6 +51,7 @@ func TestOutsideHTTPOneServerIsInUseByDefault(t *testing.T) {
 		{dualStackNAT, `backends = ["[fd00::1]:7", "[fd00::2]:7 backup"]`, "all", true},
 
 		{tcp, serverAndBackups + "failback = 'new'", "", true},
+		{tcp, serverAndBackups + "failback = 'all'", "all", true},
 		{tcp, serverAndBackups + "failback = 'never'", "never", true},
 		{tcp, serverAndBackups + "one_backup = false", "", false},
 		{tcp, `backends = ["10.0.0.1:7", "10.0.0.2:7 backup"]` + "\none_backup = false", "all", false},
@@ -61,6 +63,9 @@ func TestOutsideHTTPOneServerIsInUseByDefault(t *testing.T) {
 		p, f := cfg.Pools[0], cfg.Frontends[0]
 		if p.Failback != tc.failback || p.OneBackup != tc.oneBackup {
 			t.Errorf("failback is %q and one_backup %v, want %q and %v, for\n%s\n%s", p.Failback, p.OneBackup, tc.failback, tc.oneBackup, tc.frontend, tc.pool)
+		}
+		if implied := tc.failback != "" && !strings.Contains(tc.pool, "failback"); p.FailbackImplied != implied {
+			t.Errorf("FailbackImplied is not %v, for\n%s\n%s", implied, tc.frontend, tc.pool)
 		}
 		if closes := tc.failback != ""; p.Pool.CloseOnDown != closes || p.Members.CloseOnDown != closes || f.NAT() && f.NATCloseOnDown != closes {
 			t.Errorf("close_on_down is not %v everywhere, for\n%s\n%s", closes, tc.frontend, tc.pool)

@@ -35,7 +35,10 @@ type Pool struct {
 	CloseOnDown bool `json:"close_on_down,omitempty"`                                // close the connections to a backend that goes down
 
 	Failback string `json:"failback,omitempty"` // all or never; empty: new
-	// KeepPresent lets the present server keep its sessions while it is down, until another server takes over.
+	// FailbackImplied says that the file does not set Failback, so the servers may not be the same for all balancers.
+	FailbackImplied bool `json:"failback_implied,omitempty"`
+	// KeepPresent lets the present server keep its sessions while it is down, until another server takes over. If it has
+	// closed its port, it keeps them even then.
 	KeepPresent bool `json:"keep_present,omitempty"`
 
 	ErrorPages []ErrorPage `json:"error_pages,omitempty"` // they go before the frontend's

@@ -1,6 +1,7 @@
 package ipc
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +15,7 @@ type PoolView struct {
 	Up      []string `json:"up,omitempty"`      // IDs of the backends whose last check has passed
 	Present string   `json:"present,omitempty"` // ID of the backend that has all connections
 	Follow  bool     `json:"follow,omitempty"`  // only in [PeerViews]: see lbcore.PeerView
+	First   string   `json:"first,omitempty"`   // only with an implied failback: the ordinary server, or the lowest of its addresses
 
 	Choice Choice `json:"choice,omitzero"` // only between keepers
 
@@ -21,6 +23,7 @@ type PoolView struct {
 
 	Servers  []string `json:"servers,omitempty"`   // the [ServerOf] its backends, up or not
 	Stays    bool     `json:"stays,omitempty"`     // the pool has failback = "never"
+	Implied  bool     `json:"implied,omitempty"`   // the pool has failback = "all" only by default
 	OnBackup bool     `json:"on_backup,omitempty"` // the present server is a backup
 	Complete bool     `json:"complete,omitempty"`  // no lookup is under way that could add to Servers
 }
@@ -28,6 +31,28 @@ type PoolView struct {
 // Lacks reports whether the pool is known not to have the server with this ID. An agent's app may join at any time.
 func (v PoolView) Lacks(id string) bool {
 	return v.Complete && ServerOf(id) != "" && !slices.Contains(v.Servers, ServerOf(id))
+}
+
+// Shared returns the part of a peer's view that applies to this balancer's pool.
+//
+// A file that sets failback says that all balancers have one writer. An implied failback does not: each balancer may have
+// servers of its own. So the peer's present server counts only if both list that server, and the same first one.
+func (v PoolView) Shared(theirs PoolView) PoolView {
+	if !v.Implied {
+		return theirs
+	}
+	theirs.Up = slices.DeleteFunc(slices.Clone(theirs.Up), func(id string) bool { return isLocal(ServerOf(id)) })
+	otherFirst := isLocal(v.First) || v.First != "" && theirs.First != "" && v.First != theirs.First
+	if otherFirst || isLocal(ServerOf(theirs.Present)) || v.Lacks(theirs.Present) {
+		theirs.Present = ""
+	}
+	return theirs
+}
+
+// isLocal reports whether a server is a loopback address or a Unix socket, and so another server on each balancer.
+func isLocal(server string) bool {
+	at, _ := netip.ParseAddrPort(server)
+	return at.Addr().IsLoopback() || strings.HasPrefix(server, "/")
 }
 
 // SeesUp reports whether the server with this ID has passed its last check.

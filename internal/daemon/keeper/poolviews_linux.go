@@ -69,7 +69,7 @@ func (v *poolViews) setOwn(pools map[string]ipc.PoolView) {
 func (v *poolViews) forPeers() map[string]ipc.PoolView {
 	out := make(map[string]ipc.PoolView, len(v.own))
 	for name, own := range v.own {
-		out[name] = ipc.PoolView{Up: own.Up, Present: own.Present, Choice: v.choices.byPool[name]}
+		out[name] = ipc.PoolView{Up: own.Up, Present: own.Present, First: own.First, Choice: v.choices.byPool[name]}
 	}
 	return out
 }
@@ -148,7 +148,7 @@ func (v *poolViews) merged(now time.Time, others []election.Peer, active, servin
 			if !valid {
 				continue
 			}
-			theirs := got.pools[ipc.Counterpart(name, v.own, got.pools)]
+			theirs := own.Shared(got.pools[ipc.Counterpart(name, v.own, got.pools)])
 			if p.Fitness > readiness.Unable {
 				view.Up = append(view.Up, theirs.Up...)
 			}

@@ -36,6 +36,47 @@ func TestWhatAProxyLearnsOfThePeersPools(t *testing.T) {
 	}
 }
 
+func TestAnImpliedFailbackSharesOnlyCommonServers(t *testing.T) {
+	const a, b, c, loopback, loopback6, socket = "10.0.0.1:7", "10.0.0.2:7", "10.0.0.3:7", "127.0.0.1:7", "[::1]:7", "unix:/run/db"
+	// view is the report of a proxy that lists these servers, and sees only the present one up.
+	view := func(implied bool, servers []string, present string) map[string]ipc.PoolView {
+		v := ipc.PoolView{Implied: implied, Complete: true, Present: "static " + present, Up: []string{"static " + present}}
+		for _, s := range servers {
+			v.Servers = append(v.Servers, ipc.ServerOf("static "+s))
+		}
+		if implied {
+			v.First = v.Servers[0]
+		}
+		return map[string]ipc.PoolView{"db": v}
+	}
+	for name, tc := range map[string]struct {
+		ours, theirs    []string
+		present         string // the peer's
+		follows, seesUp bool
+	}{
+		"the same servers":       {[]string{a, b}, []string{a, b}, b, true, true},
+		"a common first server":  {[]string{a, loopback}, []string{a, loopback}, a, true, true},
+		"another first server":   {[]string{a, c}, []string{b, c}, b, false, true},
+		"only a common backup":   {[]string{a, c}, []string{b, c}, c, false, true},
+		"another order":          {[]string{a, b}, []string{b, a}, b, false, true},
+		"another backup":         {[]string{a, b}, []string{a, c}, c, false, true},
+		"loopback":               {[]string{loopback, b}, []string{loopback, b}, loopback, false, false},
+		"the backup of loopback": {[]string{loopback, b}, []string{loopback, b}, b, false, true},
+		"a backup on loopback":   {[]string{a, loopback6}, []string{a, loopback6}, loopback6, false, false},
+		"a socket":               {[]string{socket, b}, []string{socket, b}, socket, false, false},
+	} {
+		for _, implied := range []bool{true, false} {
+			l, peer := &loop{log: slog.New(slog.DiscardHandler)}, poolViews{own: view(implied, tc.theirs, tc.present)}
+			l.poolViews.setOwn(view(implied, tc.ours, tc.ours[0]))
+			l.handlePoolViews(peers.ID{Node: "lb2"}, peer.encode())
+			got := l.poolViews.merged(time.Now(), []election.Peer{{Node: "lb2", Fitness: 255, State: election.Active}}, false, true)["db"]
+			if got.Follow != (tc.follows || !implied) || len(got.Up) > 0 != (tc.seesUp || !implied) {
+				t.Errorf("%s, implied %v: the proxy is told %+v", name, implied, got)
+			}
+		}
+	}
+}
+
 // Whatever a peer sends, it changes only the pools that this balancer has, and cannot make the active one follow.
 func FuzzPeerPools(f *testing.F) {
 	for _, seed := range []string{`{"db":{"up":["b","a"],"present":"b","follow":true},"other":{}}`, `{"db":null}`, `{"db":{"up":7}}`, "null", ""} {

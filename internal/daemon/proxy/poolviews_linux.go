@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -29,11 +30,17 @@ func (p *Process) allPoolViews(summary lbcore.Snapshot) map[string]ipc.PoolView 
 			continue
 		}
 		v := ipc.PoolView{Present: pool.Present, Stays: pool.Failback == lbcore.FailbackNever, OnBackup: pool.OnBackup}
+		if s := p.setup.Load(); s != nil && s.pools[pool.Name] != nil {
+			v.Implied = s.pools[pool.Name].FailbackImplied
+		}
 		for b := range p.backendsOf(pool.Name) {
 			if b.State != lbcore.StateDown && b.State != lbcore.StateMaint && b.Reason == "" {
 				v.Up = append(v.Up, b.ID)
 			}
 			v.Servers = appendServers(v.Servers, b.ID)
+			if server := ipc.ServerOf(b.ID); v.Implied && !b.Backup && server != "" {
+				v.First = min(cmp.Or(v.First, server), server)
+			}
 		}
 		views[pool.Name] = v
 	}

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -272,6 +273,110 @@ func TestOneWriterByDefault(t *testing.T) {
 			}
 		})
 	}
+}
+
+// With default settings, a server that has closed its port finishes its sessions while the backup takes the new ones.
+func TestAStoppingServerFinishesItsSessions(t *testing.T) {
+	for _, mode := range []string{"tcp", "nat"} {
+		t.Run(mode, func(t *testing.T) {
+			s := newSite(t)
+			conf := translationConf("", "", `backends = ["192.168.42.21:7000", "192.168.42.22:7000 backup"]`)
+			s.conf = strings.Replace(conf, `"nat"`, `"`+mode+`"`, 1)
+			first := s.serveWho("web1")
+			s.serveWho("web2")
+			s.startLB(balancers...)
+			active := s.untilOwnedBy("")
+			untilUsed := func(addr, host string, up int) {
+				t.Helper()
+				for _, lb := range balancers {
+					s.untilPresent(lb, addr, up)
+				}
+				s.until(host+" answers", func() (bool, string) { by, err := s.askWho(7); return by == host, fmt.Sprint(by, err) })
+			}
+			untilUsed("192.168.42.21", "web1", 2)
+			sessions := s.openWho("tcp", vip, 8)
+
+			s.must(first.listener.Close())
+			untilUsed("192.168.42.22", "web2", 1)
+			s.checkWho("after the backup has taken over", sessions)
+			s.run(active, "reload", "--proxy")
+			untilUsed("192.168.42.22", "web2", 1)
+			s.checkWho("after a new proxy", sessions)
+			s.run(active, "maint", "echo/192.168.42.21:7000")
+			s.untilSays(active, "backends", "maint")
+			untilUsed("192.168.42.22", "web2", 1)
+			s.checkWho("in maintenance", sessions)
+		})
+	}
+}
+
+// With default settings, a silent server loses its sessions to the backup, since it may still take writes.
+func TestASilentServerLosesItsSessionsByDefault(t *testing.T) {
+	for _, mode := range []string{"tcp", "nat"} {
+		t.Run(mode, func(t *testing.T) {
+			s := newSite(t)
+			conf := translationConf("", "", `backends = ["192.168.42.21:7000", "192.168.42.22:7000 backup"]`)
+			s.conf = strings.NewReplacer(`"nat"`, `"`+mode+`"`, `timeout = "3s"`, "timeout = '2s'\nfall = 2").Replace(conf)
+			s.serveWho("web1")
+			s.serveWho("web2")
+			s.startLB("lb1")
+			s.untilOwnedBy("lb1")
+			s.untilPresent("lb1", "192.168.42.21", 2)
+			s.until("web1 answers", func() (bool, string) { by, err := s.askWho(7); return by == "web1", fmt.Sprint(by, err) })
+			sessions := s.openWho("tcp", vip, 4)
+
+			s.must(s.hosts["lb1"].CutLink(s.hosts["web1"]))
+			s.untilPresent("lb1", "192.168.42.22", 1)
+			for _, c := range sessions {
+				if by, _, err := c.ask(patience); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+					t.Fatalf("a session outlives the takeover: %q, %v", by, err)
+				}
+			}
+		})
+	}
+}
+
+// With default settings, balancers that have servers of their own do not follow each other's choice.
+func TestBalancersWithServersOfTheirOwn(t *testing.T) {
+	conf := func(first string) string {
+		return strings.Replace(translationConf("", "", `backends = ["`+first+`:7000", "192.168.42.23:7000 backup"]`), `"nat"`, `"tcp"`, 1)
+	}
+	t.Run("a handover ends no session", func(t *testing.T) {
+		s := newSite(t)
+		for _, host := range []string{"web1", "web2", "web3"} {
+			s.serveWho(host)
+		}
+		s.configured("lb1", conf("192.168.42.21"))
+		s.untilOwnedBy("lb1")
+		s.untilPresent("lb1", "192.168.42.21", 2)
+		sessions := s.openWho("tcp", vip, 8)
+		s.configured("lb2", conf("192.168.42.22"))
+		s.until("lb1 hands over", func() (bool, string) {
+			out, err := s.tandem("lb1", "handover", "--to", "lb2")
+			return err == nil, fmt.Sprint(out, err)
+		})
+		s.untilOwnedBy("lb2")
+		s.until("web2 answers", func() (bool, string) { by, err := s.askWho(7); return by == "web2", fmt.Sprint(by, err) })
+		// The keeper passes on what it has heard of lb2 before the proxy can notice this fault.
+		s.must(s.hosts["lb1"].CutLink(s.hosts["web3"]))
+		s.untilPresent("lb1", "192.168.42.21", 1)
+		s.checkWho("after the handover", sessions)
+	})
+	t.Run("the backup replaces a server on loopback", func(t *testing.T) {
+		s := newSite(t)
+		s.conf = conf("127.0.0.1")
+		local := map[string]*whoServer{"lb1": s.serveWho("lb1"), "lb2": s.serveWho("lb2")}
+		s.serveWho("web3")
+		s.startLB(balancers...)
+		active := s.untilOwnedBy("")
+		s.untilBothServe()
+		for _, lb := range balancers {
+			s.untilPresent(lb, "127.0.0.1", 2)
+		}
+		s.must(local[active].listener.Close())
+		s.untilPresent(active, "192.168.42.23", 1)
+		s.untilPresent(other(active), "127.0.0.1", 2)
+	})
 }
 
 // With failback = "never", the choice of the backup outlives a restart of both balancers, even if only one knew it.
