@@ -140,7 +140,7 @@ func newCell(t *testing.T, f backendFailure, k clientKind, a affinity) *cell {
 		app.proxy.Store(c.Proxy)
 		testenv.Until(t, "the policy has the app", func() bool { return lbcore.InUse(c.Pool("web"), app.ID) })
 	}
-	c.requestPath(firstVisit)
+	c.send("GET", firstVisit, "") // after which the proxy keeps the connection
 	var got result
 	if got, c.own = c.answer(); c.own == nil {
 		t.Fatalf("the first visit gets %s", got)
@@ -150,15 +150,15 @@ func newCell(t *testing.T, f backendFailure, k clientKind, a affinity) *cell {
 	return c
 }
 
-func (c *cell) request() { c.requestPath("/") }
+func (c *cell) request() { c.send(c.kind.method, "/", c.kind.body) }
 
-// requestPath sends a cookie for the app that the policy would choose last. Only a sticky pool reads it.
-func (c *cell) requestPath(path string) {
+// send adds a cookie for the app that the policy would choose last. Only a sticky pool reads it.
+func (c *cell) send(method, path, body string) {
 	release := lbcore.HoldLoops(c.Proxy) // or a session could be reset before dial returns
 	defer release()
 	c.client, c.sentAt = c.dial(), c.clock.Now()
 	const format = "%s %s HTTP/1.1\r\nHost: x\r\nCookie: lb=c\r\nContent-Length: %d\r\n\r\n%s"
-	c.client.send(fmt.Sprintf(format, c.kind.method, path, len(c.kind.body), c.kind.body))
+	c.client.send(fmt.Sprintf(format, method, path, len(body), body))
 }
 
 func (c *cell) answer() (result, *failingApp) {

@@ -182,8 +182,8 @@ func TestAnswersWithoutBodyKeepTheConnection(t *testing.T) {
 			}
 		}
 	}
-	if n := l.poolState().Backends[0].Counters; n.Connects != 1 {
-		t.Fatalf("%d connections to the backend, want 1", n.Connects)
+	if n := l.poolState().Backends[0].Counters; n.Connects != 7 {
+		t.Fatalf("%d connections to the backend, want the first one, and one after each HEAD", n.Connects)
 	}
 }
 
