@@ -144,9 +144,17 @@ func (s *unrulySite) request(user int) {
 	s.calls = append(s.calls, call)
 	withBody := fmt.Sprintf("Content-Length: %d\r\n\r\n%s", len(call.token), call.token)
 	kinds := [][2]string{
-		{"GET", "\r\n"}, {"GET", "\r\n"}, {"HEAD", "\r\n"}, {"GET", withBody},
-		{"GET", "Connection: upgrade\r\nUpgrade: websocket\r\n\r\n"}, {"GET", "Authorization: Negotiate " + call.token + "\r\n\r\n"},
-		{"POST", withBody}, {"POST", withBody}, {"POST", "\r\n"}, {"PUT", withBody}, {"PATCH", withBody},
+		{"GET", "\r\n"},
+		{"GET", "\r\n"},
+		{"HEAD", "\r\n"},
+		{"GET", withBody},
+		{"GET", "Connection: upgrade\r\nUpgrade: websocket\r\n\r\n"},
+		{"GET", "Authorization: Negotiate " + call.token + "\r\n\r\n"},
+		{"POST", withBody},
+		{"POST", withBody},
+		{"POST", "\r\n"},
+		{"PUT", withBody},
+		{"PATCH", withBody},
 	}
 	kind := kinds[s.rng.IntN(len(kinds))]
 	call.conn.send(fmt.Sprintf("%s /%s HTTP/1.1\r\nHost: a\r\nConnection: close\r\n%s", kind[0], call.token, kind[1]))

@@ -31,7 +31,7 @@ type subrequest struct {
 	via      transport // what a PROXY header says about that client
 	head     []byte
 	host     string // the value of its Host header
-	connAuth bool // see requestState.connAuth
+	connAuth bool   // see requestState.connAuth
 	want     pickRequest
 
 	deadline   time.Duration
