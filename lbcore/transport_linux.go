@@ -245,7 +245,6 @@ type tlsConn struct {
 
 	drained         bool // the socket had no more bytes, and no event has come since
 	hungUp          bool // an event has reported the end of the connection, which must still be read
-	wasReset        bool // a write has met the peer's reset, which the kernel reports only once
 	renegotiating   bool // the handshake under way is not the first one
 	closeNotifySent bool // we have sent the end of our stream (close_notify)
 
@@ -293,8 +292,6 @@ func (s *tlsConn) readSocket(p []byte) (int, error) {
 		return 0, errWouldBlock
 	case errno != 0:
 		return 0, errno
-	case n == 0 && s.wasReset:
-		return 0, unix.ECONNRESET
 	case n == 0:
 		return 0, io.EOF
 	}
@@ -432,7 +429,6 @@ func (s *tlsConn) write(out []byte, last bool) (n int, broken bool) {
 		send = s.w.WriteLast
 	}
 	n, errno := send(int(s.fd), out)
-	s.wasReset = s.wasReset || errno == unix.ECONNRESET
 	return n, errno != 0 && errno != unix.EAGAIN
 }
 

@@ -1,6 +1,7 @@
 package lbcore
 
 import (
+	"cmp"
 	"slices"
 	"syscall"
 	"time"
@@ -264,7 +265,7 @@ func (c *client) fill(maximum int64) (p *loop.Pipe, ok bool) {
 	switch {
 	case errno == unix.EAGAIN:
 		c.readable = false
-	case errno != 0:
+	case errno != 0, n == 0 && c.w.EndOf(int(c.fd)) != 0:
 		c.broken = true
 	case n == 0:
 		c.eof, c.readable = true, false
@@ -317,7 +318,7 @@ func (u *upstream) fill(maximum int64) (p *loop.Pipe, ended, ok bool, errno sysc
 		u.readable = false
 		return nil, false, true, 0
 	}
-	return nil, true, true, errno
+	return nil, true, true, cmp.Or(errno, u.w.EndOf(int(u.fd)))
 }
 
 // drainPipe sends the bytes in p. ok is false if the connection is gone. rest is p if some bytes are left, and

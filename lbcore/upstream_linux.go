@@ -629,7 +629,7 @@ func (u *upstream) readTLS(buf []byte) (n int, ok bool, errno syscall.Errno) {
 	case errors.Is(err, io.EOF): // many servers leave out close_notify
 		return 0, true, 0
 	}
-	if _, ofTCP := err.(syscall.Errno); ofTCP {
+	if _, ofTCP := errors.AsType[syscall.Errno](err); ofTCP {
 		return 0, true, unix.ECONNRESET
 	}
 	u.tls.failure = err

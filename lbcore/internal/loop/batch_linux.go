@@ -42,6 +42,7 @@ type socket struct {
 	registered bool  // the descriptor is registered with the loop
 	small      bool  // the last read returned less than pieceSize, so the next read may be batched
 	guarded    bool  // see Loop.Guard
+	wasReset   bool  // a write has met the peer's reset: see Loop.EndOf
 	read       uint8 // 1 + the index of the socket's operation in batches.reads; 0 if there is none
 	write      uint8 // the same for batches.writes
 	ack        ackState
@@ -93,6 +94,7 @@ func (b *batches) begin() {
 			p.data = p.data[result:]
 		} else if syscall.Errno(-result) != unix.EAGAIN {
 			p.data = nil // the connection is gone, as its next event will tell
+			b.sockets[p.fd].wrote(0, syscall.Errno(-result))
 		}
 	}
 }
@@ -189,6 +191,28 @@ func (s *socket) keep() *leftover {
 
 // Receive is like the function [Receive], for a socket of this loop. It first returns the bytes that were read ahead.
 func (l *Loop) Receive(fd int, buf []byte) (n int, errno syscall.Errno) {
+	if n, errno = l.receive(fd, buf); n == 0 && errno == 0 {
+		errno = l.EndOf(fd)
+	}
+	return n, errno
+}
+
+// EndOf returns how a connection has ended on which a read has found the end of the stream: ECONNRESET, or 0 for an
+// orderly end. The kernel reports a reset only once. After a write has met it, a read finds what looks like an orderly end.
+func (l *Loop) EndOf(fd int) syscall.Errno {
+	if l.batches.socket(fd).wasReset {
+		return unix.ECONNRESET
+	}
+	return 0
+}
+
+// wrote notes the result of a write, and returns it.
+func (s *socket) wrote(n int, errno syscall.Errno) (int, syscall.Errno) {
+	s.wasReset = s.wasReset || errno == unix.ECONNRESET
+	return n, errno
+}
+
+func (l *Loop) receive(fd int, buf []byte) (n int, errno syscall.Errno) {
 	s := l.batches.socket(fd)
 	if a := l.batches.held(s); a != nil {
 		n = copy(buf, a.data)
@@ -240,7 +264,7 @@ func (l *Loop) Write(fd int, buf []byte) (n int, errno syscall.Errno) {
 		return 0, unix.EAGAIN
 	}
 	if !collect {
-		return Write(fd, buf)
+		return s.wrote(Write(fd, buf))
 	}
 	if len(b.writes) == fewWrites {
 		l.send()
@@ -258,7 +282,7 @@ func (l *Loop) WriteLast(fd int, buf []byte) (n int, errno syscall.Errno) {
 	if !l.Push(fd) {
 		return 0, unix.EAGAIN
 	}
-	return WriteLast(fd, buf)
+	return l.batches.socket(fd).wrote(WriteLast(fd, buf))
 }
 
 // CloseWrite is like the function [CloseWrite], for a socket of this loop. It takes effect after the bytes that Write
@@ -285,8 +309,9 @@ func (l *Loop) Drain(p *Pipe, fd int) (n int, errno syscall.Errno) {
 	if !l.Push(fd) {
 		return 0, unix.EAGAIN
 	}
-	l.batches.socket(fd).ack = ackSent
-	return p.Drain(fd)
+	s := l.batches.socket(fd)
+	s.ack = ackSent
+	return s.wrote(p.Drain(fd))
 }
 
 // Push sends what Write has collected for a socket, and reports whether the socket took all of it.
@@ -304,7 +329,7 @@ func (s *socket) flush(fd int) bool {
 	if len(o.out) == 0 {
 		return true
 	}
-	n, errno := Write(fd, o.out)
+	n, errno := s.wrote(Write(fd, o.out))
 	if errno != 0 && errno != unix.EAGAIN {
 		n = len(o.out) // drop the bytes: the connection is gone, as its next event will tell
 	}

@@ -220,6 +220,43 @@ func TestWhatAFullSocketDidNotTakeIsSentAfterItWasClosed(t *testing.T) {
 	}
 }
 
+func TestAResetThatAWriteHasMetIsNoOrderlyEnd(t *testing.T) {
+	for _, batched := range []bool{false, true} {
+		ln, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer ln.Close()
+		ours, err := net.Dial("tcp", ln.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		fd := dup(t, ours)
+		defer Close(fd)
+		peer, err := ln.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = peer.(*net.TCPConn).SetLinger(0)
+		peer.Close()
+		testenv.Until(t, "the reset has come", func() bool {
+			n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd)}}, 0)
+			return n > 0
+		})
+
+		batching(t)
+		l, do, _ := running(t, nil)
+		do(func() {
+			l.batches.on, l.batches.socket(fd).registered = batched, true
+			l.Write(fd, []byte("x"))
+			l.Push(fd)
+			if _, errno := l.Receive(fd, make([]byte, 1)); errno != unix.ECONNRESET {
+				t.Errorf("batched: %v; the read finds %d, want a reset", batched, errno)
+			}
+		})
+	}
+}
+
 // An error that is found while reading ahead comes after the bytes before it.
 func TestAnErrorBehindBytesIsToldAfterThem(t *testing.T) {
 	for _, size := range []int{1, pieceSize, pieceSize + 1} {
