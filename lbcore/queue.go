@@ -1,7 +1,6 @@
 package lbcore
 
 import (
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -91,10 +90,26 @@ func (q *queue) wake() (slot int, ok bool) {
 	return q.first.want.slot, true
 }
 
-// maxSkipped bounds how many requests one call of admit may skip. It skips a request that is restricted to some
-// backends, all of which are full. A sticky cookie or a strict hash restricts a request to one backend, and a retry is
-// restricted to the backends that it has not tried.
+// maxSkipped bounds, for each loop of the proxy, how many different restrictions one call of admit may skip.
 const maxSkipped = 256
+
+// restriction says to which backends a request is restricted. A sticky cookie or a strict hash restricts a request to one
+// backend, and a retry is restricted to the backends that it has not tried. The zero value is no restriction.
+type restriction struct {
+	sticky *Backend
+	key    uint64
+	retry  *waiter
+}
+
+func (w *waiter) restriction(cfg *PoolConfig) restriction {
+	switch {
+	case len(w.want.tried) > 0:
+		return restriction{retry: w}
+	case cfg.Hash.Strict:
+		return restriction{sticky: w.want.preferred, key: w.want.key}
+	}
+	return restriction{sticky: w.want.preferred}
+}
 
 // admit picks backends for waiting requests as long as there is room. It removes these requests from the queue, and
 // returns them. slot and scratch are those of the calling loop.
@@ -103,30 +118,24 @@ func (q *queue) admit(p *Pool, slot int, scratch *[]*Backend) (admitted []*waite
 	defer q.mu.Unlock()
 	q.woken = false
 	v := p.view.Load()
-	var skipped []*pickRequest
-	for w := q.first; w != nil && len(skipped) < maxSkipped; {
-		next, want := w.next, w.want
-		want.slot, want.scratch = slot, scratch
-		// Room may appear at any moment. It must not go to this request if an earlier one could have used it.
-		w.got = pickResult{full: true}
-		if !slices.ContainsFunc(skipped, want.hasSameChoice) {
-			w.got = v.pick(want)
+	// Room may appear at any moment. It must not go to a request if an earlier one with the same restriction was skipped.
+	skipped := map[restriction]bool{}
+	for w, next := q.first, (*waiter)(nil); w != nil && len(skipped) < maxSkipped*len(p.slots); w = next {
+		next = w.next
+		want, only := w.want, w.restriction(v.cfg)
+		if skipped[only] {
+			continue
 		}
-		switch {
+		want.slot, want.scratch = slot, scratch
+		switch w.got = v.pick(want); {
 		case !w.got.full:
 			q.remove(w)
 			admitted = append(admitted, w)
-		case want.preferred == nil && len(want.tried) == 0 && !v.cfg.Hash.Strict:
+		case only == restriction{}:
 			return admitted // all backends are full, so no other request can go on either
 		default:
-			skipped = append(skipped, &w.want)
+			skipped[only] = true
 		}
-		w = next
 	}
 	return admitted
-}
-
-// hasSameChoice reports whether two requests may use the same backends.
-func (w *pickRequest) hasSameChoice(o *pickRequest) bool {
-	return w.preferred == o.preferred && w.key == o.key && w.toBackup == o.toBackup && slices.Equal(w.tried, o.tried)
 }

@@ -28,3 +28,27 @@ func TestTheQueueKeepsTheOrderOfArrival(t *testing.T) {
 		t.Errorf("%d requests wait in the order %v, want %v", q.length.Load(), order, want)
 	}
 }
+
+func TestTheQueueServesOthersBehindManyWhoWaitForOneBackend(t *testing.T) {
+	p := testProxy(t)
+	sticky := &StickyConfig{Cookie: "lb", Secrets: [][]byte{make([]byte, 16)}}
+	if err := p.SetPools([]PoolConfig{{Name: "web", MaxConn: 1, Sticky: sticky}}); err != nil {
+		t.Fatal(err)
+	}
+	pool := p.Pool("web")
+	set(t, pool, at("stuck", 1), at("idle", 2))
+	for _, b := range pool.backends {
+		b.status.Store(&healthStatus{up: true, checked: time.Now()})
+	}
+	pool.refresh()
+	stuck, idle := pool.backends[0], pool.backends[1]
+	stuck.reserve()
+	var q queue
+	for user := range uint64(5000) {
+		q.join(&waiter{want: pickRequest{preferred: stuck, key: user}}, MaxQueue)
+	}
+	q.join(&waiter{want: pickRequest{preferred: idle}}, MaxQueue)
+	if admitted := q.admit(pool, 0, nil); len(admitted) != 1 || admitted[0].got.b != idle {
+		t.Errorf("%d requests go on, want the one for the idle backend", len(admitted))
+	}
+}
