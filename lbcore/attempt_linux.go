@@ -191,7 +191,7 @@ func (x *exchange) userTimeout() time.Duration {
 // all idle ones may have failed together. A request that is not repeatable never gets a connection that the backend has
 // closed, or may be about to close.
 func (x *exchange) idleConn(b *Backend) *upstream {
-	if x.isRetry() || x.raw {
+	if x.isRetry() || x.redialed || x.raw {
 		return nil
 	}
 	if x.pool.cfg.http2() {
@@ -234,6 +234,10 @@ func (x *exchange) failed(kind failureKind, err error) {
 		x.rec.setTermination(kind.termination(x.responseStarted))
 		x.logFailure(b, kind, err, 0)
 		x.fail(502)
+		return
+	}
+	if x.c.via.sub != nil && kind == connClosed && u.reused {
+		x.redial() // a sign-in keeps its one retry for a backend that really fails
 		return
 	}
 	pool := x.pool.pool.view.Load()

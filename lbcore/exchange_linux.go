@@ -47,6 +47,7 @@ type requestState struct {
 	source netip.Addr
 
 	// Facts about the request that are still needed when its head's bytes are gone.
+	method                   [8]byte // padded with zeros, or cut
 	effect                   effect
 	headOnly, wantsKeepAlive bool
 	schemeNamed, namedHTTPS  bool // whether a trusted proxy has named the scheme, and whether it named https
@@ -65,8 +66,9 @@ type requestState struct {
 	retryState
 	queued       *queueEntry // the request's place in the pool's queue, while all backends are at their MaxConn
 	pause        *retryPause // nil unless the request is waiting for its next retry
-	signInPaused bool        // the request has waited for a sign-in service that restarts or hangs
+	signInPaused bool        // the request has waited for a sign-in service that restarts or is slow
 	hedgedConn   *upstream   // the earlier of two racing connection attempts: see hedge
+	redialed     bool        // the request must not get a kept connection again: see redial
 	connAuth     bool        // the request authenticates the connection (NTLM, Negotiate): see upstream.makePrivate
 
 	// From the backend.
@@ -74,7 +76,6 @@ type requestState struct {
 	interim         int    // 1xx responses so far
 	gotResponseByte bool   // the backend has sent at least one byte of a response
 	responseStarted bool   // the head of the final response was passed on
-	dropped         droppedResponse
 
 	// To the client.
 	toClient          relay

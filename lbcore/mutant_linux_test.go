@@ -61,7 +61,7 @@ var exchangeMutants = []mutant{
 	{"a new request passes the queue", "attempt_linux.go", "x.pool.pool.queue.length.Load() > 0", "false"},
 	{"a queued request never times out", "queue_linux.go", "x.w.Now()+x.pool.cfg.QueueTimeout", "x.w.Now()+1000*x.pool.cfg.QueueTimeout"},
 	{"a retry queues behind later requests", "queue.go", "w.prev.arrived > w.arrived", "false"},
-	{"a sticky user holds up the queue", "queue.go", "want.preferred == nil && ", ""},
+	{"a sticky user holds up the queue", "queue.go", "case only == restriction{}:", "case true:"},
 	{"a pause keeps its room in the loop", "attempt_linux.go", "x.w.paused--", ""},
 	{"a connection is kept in mid-upload", "reuse_linux.go", "resp.KeepAlive && x.toBackend.done", "resp.KeepAlive"},
 	{"one who leaves the queue cuts it", "queue.go", "q.link(w.prev, w.next)", "q.link(w.prev, nil)"},
@@ -74,7 +74,7 @@ var reuseMutants = []mutant{
 	{"a connection is shared after a declined upgrade", "reuse_linux.go", "len(x.upgrade) > 0 || ", ""},
 	{"a connection is shared after a refused body", "reuse_linux.go", "x.rec.status >= 300", "false"},
 	{"surplus bytes end no sharing", "reuse_linux.go", " && !b.sentSurplus.Load()", ""},
-	{"a refusal may quote an earlier body", "reuse_linux.go", "&& x.up.carriedBody", "&& false"},
+	{"a refusal may quote an earlier body", "reuse_linux.go", "|| !x.up.carriedBody", "|| true"},
 	{"a sign-in shares an authenticated connection", "subrequest_linux.go", "x.req.ConnAuth()", "false"},
 }
 

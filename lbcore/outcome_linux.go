@@ -154,7 +154,7 @@ func (x *exchange) countEnding() {
 func (x *exchange) countAttempt(b *Backend) {
 	pool, n := &x.pool.slots[x.w.slot].endings, &b.slots[x.w.slot].count
 	switch last := x.rec.backend; {
-	case last == nil, !x.isRetry():
+	case last == nil, !x.isRetry() && !x.redialed:
 		n.requests.Add(1)
 	case last == b:
 		pool.repeated.Add(1)

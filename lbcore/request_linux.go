@@ -24,6 +24,7 @@ func (x *exchange) begin(buf []byte, n int) {
 	x.w.idle.noteRequest(x.c, r)
 	x.minor, x.wantsKeepAlive = r.Minor, r.KeepAlive && x.c.via.stream == nil
 	x.headOnly, x.effect = classify(r.Method)
+	copy(x.method[:], r.Method)
 	x.upgrade = append(x.upgrade[:0], r.Upgrade...)
 	x.hasBody = r.Body.Kind == http1.Chunked || r.Body.Length > 0
 	x.toBackend.framing = r.Body.Kind

@@ -141,8 +141,9 @@ func (x *exchange) forwardResponse(data []byte) {
 			x.failed(malformed, err)
 			return
 		}
-		if x.mayQuoteEarlierBody() {
-			x.repeatOnNewConnection()
+		if x.quotesEarlierBody() {
+			x.deliver(out)
+			x.withholdResponse()
 			return
 		}
 		x.toClient.live = x.treatsAsLive()
@@ -231,7 +232,6 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 	x.pool.slots[x.w.slot].responses[class].Add(1)
 	if final {
 		x.responseStarted = true
-		x.compareWithDropped()
 		if !x.toBackend.pending() { // once a final response has begun, there is no retry, so the request can be freed
 			x.replayable = false
 			x.toBackend.free(x.w)

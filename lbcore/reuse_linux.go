@@ -2,6 +2,8 @@ package lbcore
 
 import (
 	"bytes"
+	"errors"
+	"strings"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 	"golang.org/x/sys/unix"
@@ -40,8 +42,9 @@ func (x *exchange) mayReuse(u *upstream) bool {
 	return x.pool.sharesConnections(u.b) && !x.mayLeaveBytes()
 }
 
-// closeWithoutTimeWait closes a connection that has served its last request. The kernel frees its port as soon as the
-// backend has acknowledged the end. A minute in TIME-WAIT would use up all ports at 500 such requests a second.
+// closeWithoutTimeWait closes a connection that has served its last request. The backend gets all bytes and an
+// orderly end. Once it has acknowledged that, the kernel sends a reset and frees the port. A minute in TIME-WAIT would
+// use up all ports at 500 such requests a second.
 func (u *upstream) closeWithoutTimeWait() {
 	if u.token != 0 && u.b.socket == "" {
 		loop.SetInt(int(u.fd), unix.IPPROTO_TCP, unix.TCP_LINGER2, -1)
@@ -67,37 +70,39 @@ func (b *Backend) stopSharing(cause string) {
 	}
 }
 
-// An app may also ignore the body of a request that it accepts. Its server then takes that body for the beginning of the
-// next request, refuses that as malformed, and may quote it. A request that only reads is therefore sent again after
-// such a refusal. If the new connection brings another status, the refusal was about the earlier body.
-
-// droppedResponse is such a refusal. It is the zero value if the request has met none.
-type droppedResponse struct {
-	from   *Backend
-	status int
+// quotesEarlierBody reports whether the response in x.resp reveals the body of the connection's previous request. An app
+// may accept a request without reading its body. A simple server, such as Python's, then takes that body for the
+// beginning of the next request. It refuses that as malformed, and its reason phrase quotes the body with our method
+// glued to the end.
+func (x *exchange) quotesEarlierBody() bool {
+	p := &x.resp
+	if p.Status != 400 && p.Status != 501 || p.KeepAlive || !x.up.carriedBody {
+		return false
+	}
+	at := bytes.LastIndex(p.Reason, bytes.TrimRight(x.method[:], "\x00"))
+	return at > 0 && !strings.ContainsRune(` '"(`, rune(p.Reason[at-1]))
 }
 
-// mayQuoteEarlierBody reports whether the response in x.resp may be such a refusal, and the request may be sent again.
-func (x *exchange) mayQuoteEarlierBody() bool {
-	refusesAsMalformed := (x.resp.Status == 400 || x.resp.Status == 501) && !x.resp.KeepAlive
-	return refusesAsMalformed && x.up.carriedBody && x.up.owner == nil && x.repeatable() && x.interim == 0
+var errUnreadBody = errors.New("it has taken the body of a request for the next request")
+
+// withholdResponse drops a response that quotes an earlier body. A request that only reads is sent again.
+func (x *exchange) withholdResponse() {
+	x.up.b.stopSharing(errUnreadBody.Error())
+	if !x.repeatable() {
+		x.failed(malformed, errUnreadBody)
+		return
+	}
+	x.savePartialHead(nil)
+	x.gotResponseByte, x.resent = false, true
+	x.redial()
 }
 
-// repeatOnNewConnection drops the response in x.resp, and sends the request to the same backend again.
-func (x *exchange) repeatOnNewConnection() {
+// redial sends the request to the same backend again, on a new connection. That does not count as a retry.
+func (x *exchange) redial() {
 	u := x.up
 	on := pickResult{b: u.b, reserved: u.reserved}
 	u.reserved = false
 	x.dropUpstream()
-	x.savePartialHead(nil)
-	x.dropped, x.gotResponseByte, x.resent = droppedResponse{u.b, x.resp.Status}, false, true
-	x.leave(u.b, false)
-	x.dispatchTo(on)
-}
-
-// compareWithDropped is called for the final response in x.resp.
-func (x *exchange) compareWithDropped() {
-	if x.dropped.from == x.up.b && x.dropped.status != x.resp.Status {
-		x.up.b.stopSharing("it has taken the body of a request for the next request")
-	}
+	x.redialed = true
+	x.startAttempt(on)
 }

@@ -175,7 +175,7 @@ func ignoringBodies(t *testing.T, status int) lbcore.BackendConfig {
 			case strings.HasPrefix(line, "GET /"):
 				c.send(okResponse)
 			default:
-				c.send("HTTP/1.1 501 Unsupported method\r\nConnection: close\r\n\r\n" + line)
+				c.send(fmt.Sprintf("HTTP/1.1 501 Unsupported method ('%s')\r\nConnection: close\r\n\r\n", strings.Fields(line)[0]))
 				return
 			}
 		}
@@ -197,18 +197,35 @@ func TestNoResponseQuotesTheUnreadBodyOfAnotherClient(t *testing.T) {
 	}
 }
 
-func TestABadRequestAfterABodyDoesNotBlameTheBackend(t *testing.T) {
-	l := newTestbed(t, one(httpBackend(t, "a", func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == "GET" {
-			w.Header().Set("Connection", "close")
-			http.Error(w, "bad", http.StatusBadRequest)
+func TestAWriteDoesNotGetTheUnreadBodyOfAnotherClient(t *testing.T) {
+	l := newTestbed(t, one(ignoringBodies(t, 200)), oneLoop, longChecks)
+	for _, want := range []string{"200 X", "502 Bad Gateway", "200 X", "200 X"} {
+		c := l.dial()
+		c.send(post(5))
+		if resp, _ := c.response(t, "POST"); resp.Status != want {
+			t.Errorf("%s, want %s", resp.Status, want)
 		}
-	})), oneLoop, longChecks)
-	c := l.dial()
-	c.send(post(5))
-	c.response(t, "POST")
-	if resp, body := l.send("/").response(t, "GET"); resp.StatusCode != 400 || body != "bad\n" || l.sentSurplus() {
-		t.Errorf("%s with %q; the backend is blamed: %v", resp.Status, body, l.sentSurplus())
+	}
+}
+
+func TestAnOrdinaryRefusalAfterABodyIsPassedOn(t *testing.T) {
+	for _, status := range []string{"400 Bad Request", "400 GET needs a query", "501 Unsupported method ('GET')"} {
+		b, conns := heldBackend(t, "a")
+		l := newTestbed(t, one(b), oneLoop, longChecks)
+		c := l.dial()
+		c.send(post(5))
+		app := <-conns
+		app.send(okResponse)
+		c.wantBody(t, "ok")
+		c.send(get)
+		_, err := app.r.Discard(5)
+		must(t, err)
+		_, err = app.request()
+		must(t, err)
+		app.send("HTTP/1.1 " + status + "\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
+		if resp, _ := c.response(t, "GET"); resp.Status != status || l.sentSurplus() {
+			t.Errorf("%s, want %s; the backend is blamed: %v", resp.Status, status, l.sentSurplus())
+		}
 	}
 }
 

@@ -47,20 +47,19 @@ func granting(t *testing.T, id string) lbcore.BackendConfig {
 	return httpBackend(t, id, func(http.ResponseWriter, *http.Request) {})
 }
 
-// sendToHanging sends a request, and waits until the first backend of the sign-in service has it.
-func (l *testbed) sendToHanging(t *testing.T) *rawConn {
-	c := l.send("/")
+// waitForSignIn waits until the first backend of the sign-in service has a request.
+func (l *testbed) waitForSignIn(t *testing.T) {
 	testenv.Until(t, "the service has the request", func() bool {
 		return l.signInPool().Backends[0].Counters.BytesOut > 0 && lbcore.Unacknowledged(l.Proxy) == 0
 	})
-	return c
 }
 
 func TestAHangingSignInBackendIsOvertakenAndEjected(t *testing.T) {
 	l := withSignIn(t, func(p *lbcore.PoolConfig) {
 		p.Policy, p.Outlier = "first", lbcore.OutlierConfig{ConsecutiveErrors: 1, EjectionTime: time.Hour}
 	}, hanging(t, nil), granting(t, "good"))
-	first := l.sendToHanging(t)
+	first := l.send("/")
+	l.waitForSignIn(t)
 	l.after(time.Second, "the second backend is asked", func() bool { return l.signInPool().Counters.Retries == 1 })
 	first.wantBody(t, "web GET a /")
 	testenv.Until(t, "it is ejected", func() bool { return l.signInPool().Backends[0].Ejections == 1 && !lbcore.InUse(l.Pool("api"), "hangs") })
@@ -86,7 +85,8 @@ func TestASignInFollowsTheTimeoutAndRetriesOfItsPool(t *testing.T) {
 		l := withSignIn(t, func(p *lbcore.PoolConfig) {
 			p.Policy, p.Timeouts.Server, p.Retries = "first", timeout, &retries
 		}, hanging(t, nil), granting(t, "good"))
-		c := l.sendToHanging(t)
+		c := l.send("/")
+		l.waitForSignIn(t)
 		l.after(timeout, "the backend's time ends", func() bool { return l.signInPool().Backends[0].Counters.Errors.Timeout == 1 })
 		resp, _ := c.response(t, "GET")
 		if n := l.signInPool().Counters; resp.StatusCode != want || n.Retries != uint64(retries) {
@@ -113,6 +113,34 @@ func TestASecondSignInBackendIsAskedOnce(t *testing.T) {
 			withSignIn(t, inOrder, broken("a"), granting(t, "good")).expectStatus(t, 200, "www", "/", "")
 			withSignIn(t, inOrder, broken("a"), broken("b"), granting(t, "good")).expectStatus(t, 503, "www", "/", "")
 		})
+	}
+}
+
+func TestAClosingKeptConnectionCostsASignInNoRetry(t *testing.T) {
+	l := withSignIn(t, func(p *lbcore.PoolConfig) { p.Retries = new(0) }, rawBackend(t, "a", func(_ int, c *rawConn) {
+		_, _ = c.request()
+		c.send(okResponse)
+		_, _ = c.request()
+	}))
+	for range 10 {
+		l.expectStatus(t, 200, "www", "/", "")
+	}
+}
+
+// Its client may have saved a newer text meanwhile.
+func TestAnAbandonedWriteIsDroppedAfterASlowSignIn(t *testing.T) {
+	release := make(chan struct{})
+	l := withSignIn(t, func(*lbcore.PoolConfig) {}, hanging(t, release))
+	c := l.dial()
+	c.send(post(5))
+	l.waitForSignIn(t)
+	l.advance(time.Second)
+	must(t, c.CloseWrite())
+	testenv.Until(t, "the proxy has the FIN", c.delivered)
+	lbcore.Settle(l.Proxy)
+	close(release)
+	if resp, _ := c.response(t, "POST"); resp.StatusCode != 503 {
+		t.Errorf("the write gets %s", resp.Status)
 	}
 }
 

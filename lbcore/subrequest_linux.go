@@ -43,7 +43,7 @@ type subrequest struct {
 	response *subresponse // nil: no backend has answered with a status below 500
 	backend  *Backend     // the last backend that has answered or failed
 	retries  int
-	delayed  bool // it has waited for a backend that restarts or hangs
+	delayed  bool // it has waited for a restart, or for hedgeAfter
 }
 
 // subclient is the client of a subrequest's exchange. It has no socket, and collects the response in memory.
@@ -93,6 +93,7 @@ func (s *subrequest) newClient(state retryState) *subclient {
 	x.setView(subrequestView)
 	x.targetPool, x.pool, x.retryState = s.pool, s.pool.view.Load(), state
 	x.headDoneAt, x.effect, x.connAuth, x.replayable = s.w.Now(), onlyReads, s.connAuth, true
+	copy(x.method[:], "GET")
 	x.toBackend.buffer(s.w, s.head)
 	x.toBackend.done = true
 	if x.pool.tls.sendsHost() {
@@ -111,7 +112,7 @@ func (s *subrequest) askAnother(x *exchange, f failure) {
 	if next.none() {
 		return
 	}
-	x.resent, s.delayed = true, s.delayed || f.hedged
+	x.resent = true
 	c := s.newClient(state)
 	c.x.dispatchTo(next.pickResult)
 	s.w.Post(c.run) // not now, since x may be in the middle of its turn
@@ -120,6 +121,7 @@ func (s *subrequest) askAnother(x *exchange, f failure) {
 // Expired implements loop.Expirer.
 func (s *subrequest) Expired() {
 	now := s.w.Now()
+	s.delayed = true
 	if now >= s.deadline {
 		s.end(s.running, errSignInTimeout)
 		return
