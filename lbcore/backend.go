@@ -66,6 +66,10 @@ type Backend struct {
 
 	checking checkState
 
+	// For finishing.
+	selectedWith              atomic.Pointer[healthStatus] // the latest passing status with which it was the selected backend
+	portProbed, refusesProbes atomic.Bool                  // see probePort
+
 	downBecause atomic.Pointer[string] // see BackendConfig.downBecause; nil: its checks decide
 	upElsewhere atomic.Bool            // another balancer sees it up (PeerView.Up); only with CloseOnDown
 	lost        atomic.Bool            // closeLost has closed its connections; changed only under Pool.mu

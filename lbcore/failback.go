@@ -186,6 +186,9 @@ func (p *Pool) presentTiers(t tiers) tiers {
 	for _, b := range p.backends {
 		if b.id == p.present.id && b.available() && !b.stickOnly.Load() {
 			t.avail, t.onBackups = []*Backend{b}, b.backup.Load()
+			if st := b.status.Load(); st.passes() {
+				b.selectedWith.Store(st)
+			}
 		}
 	}
 	return t

@@ -12,9 +12,11 @@ import (
 // so, even after another backend is selected. This file recognizes such a server.
 
 // finishing reports whether b keeps its connections even if another backend is selected. A backend that has not been
-// checked yet may be a stopping server under a new ID, or in a new proxy, so its first check decides.
+// checked yet may be a stopping server under a new ID, or in a new proxy, so its first check decides. A server
+// that has returned and been selected is no longer stopping.
 func (b *Backend) finishing(st *healthStatus) bool {
-	return (st.portClosed || st.checked.IsZero()) && b.pool.view.Load().cfg.KeepPresent
+	stopping := st.portClosed && b.selectedWith.Load() != st
+	return (stopping || st.checked.IsZero()) && b.pool.view.Load().cfg.KeepPresent
 }
 
 // hasClosedPort returns healthStatus.portClosed after a check or a request's connection attempt has ended with err.
@@ -50,8 +52,9 @@ const portProbeTimeout = 500 * time.Millisecond
 var portProber, _ = check.New(check.Question{Kind: check.TCP})
 
 // probePort returns the result of a check, as a closedPortError if the check has failed and the clients' port is closed.
+// The first check that passes is followed by a probe, too. If a firewall refuses that one, refusals prove nothing.
 func (b *Backend) probePort(ctx context.Context, result error) error {
-	if result == nil {
+	if result == nil && b.portProbed.Swap(true) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, portProbeTimeout)
@@ -62,7 +65,10 @@ func (b *Backend) probePort(ctx context.Context, result error) error {
 	} else {
 		err = portProber.Ask(ctx, b.addr, nil)
 	}
-	if isRefusal(err) {
+	switch {
+	case result == nil:
+		b.refusesProbes.Store(isRefusal(err))
+	case isRefusal(err) && !b.refusesProbes.Load():
 		return closedPortError{result}
 	}
 	return result

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"testing"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
@@ -135,4 +137,33 @@ func TestAFinishingServerLosesItsSessionsWhenItFailsInAnotherWay(t *testing.T) {
 	s.backends[0].Unreachable = true
 	must(t, s.l.Pool("web").Set(s.backends))
 	s.untilEnded(s.ask)
+}
+
+func TestAServerThatHasReturnedAndServesIsNotFinishing(t *testing.T) {
+	port := echoAt(t, fmt.Sprint("127.0.0.1:", testenv.FreePort(t)))
+	port.Close()
+	l := newTestbed(t, nil, tcpMode, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		p.Failback, p.KeepPresent = lbcore.FailbackAll, true
+		p.Check = lbcore.CheckConfig{Interval: time.Hour, DownInterval: 50 * time.Millisecond, FastInterval: 50 * time.Millisecond}
+	})
+	must(t, l.Pool("web").Set(one(backendAt("first", port.Addr()))))
+	testenv.Until(t, "a check has failed", func() bool { return l.poolState().Backends[0].BadChecks > 0 })
+	echoAt(t, port.Addr().String())
+	if l.waitUp(1); l.poolState().Backends[0].Finishing {
+		t.Error("it would keep its new sessions beside another writer")
+	}
+}
+
+// With mode = "nat", a database's firewall may admit only the VIP.
+func TestAPortThatAlwaysRefusesTheProbeIsNotClosed(t *testing.T) {
+	refusing, _ := stoppable(t, "first")
+	refusing.Addr = netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), refusing.Addr.Port())
+	var checker switchable
+	l := newTestbed(t, one(refusing), tcpMode, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		p.Failback, p.KeepPresent, p.Check.Checker = lbcore.FailbackAll, true, &checker
+	})
+	checker.down.Store(&refusing.Addr)
+	if l.waitUp(0); l.poolState().Backends[0].Finishing {
+		t.Error("it would keep its sessions beside another writer")
+	}
 }

@@ -1,6 +1,8 @@
 package config
 
 import (
+	"fmt"
+	"hash/crc32"
 	"slices"
 	"strings"
 
@@ -39,7 +41,7 @@ func poolUses(raw *rawConfig) map[string]poolUse {
 	return uses
 }
 
-// chooseFailback sets Failback, FailbackImplied, OneBackup, CloseOnDown and KeepPresent of a pool whose backends have been parsed.
+// chooseFailback sets Failback, Listing, OneBackup, CloseOnDown and KeepPresent of a pool whose backends have been parsed.
 //
 // Outside HTTP, the servers may be those of a database or a broker, of which only one may be in use at a time. So there the
 // defaults keep all sessions at one server. They give way to each key of the file that says otherwise. They also leave
@@ -53,12 +55,22 @@ func (p *Pool) chooseFailback(raw *rawPool, use poolUse) {
 	keepsSessions := raw.CloseOnDown.Set && !raw.CloseOnDown.V
 	if oneServer && !raw.Failback.Set && !keepsSessions && p.usesOneServerAtATime() {
 		// The default is there to prevent two writers. That needs no session to end before another server takes over.
-		failback, p.FailbackImplied, p.KeepPresent = "all", true, !raw.CloseOnDown.Set
+		failback, p.Listing, p.KeepPresent = "all", listingOf(p.Members.Backends), !raw.CloseOnDown.Set
 	}
 	p.CloseOnDown = raw.CloseOnDown.V
 	if failback == "all" || failback == "never" {
 		p.Failback, p.CloseOnDown = failback, true
 	}
+}
+
+func listingOf(backends []settings.StaticBackend) (l settings.Listing) {
+	for _, b := range backends {
+		sum := crc32.ChecksumIEEE(fmt.Appendln(nil, b.Addr, b.Socket, strings.ToLower(b.Host), b.Port))
+		if l.All += sum; !b.Backup {
+			l.First = sum
+		}
+	}
+	return l
 }
 
 // mayMixFamilies reports whether the pool has a name among its backends, or addresses of both families.

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/config/settings"
 )
 
 const serverAndBackups = `backends = ["10.0.0.1:7", "10.0.0.2:7 backup", "10.0.0.3:7 backup"]` + "\n"
@@ -64,8 +66,8 @@ func TestOutsideHTTPOneServerIsInUseByDefault(t *testing.T) {
 		if p.Failback != tc.failback || p.OneBackup != tc.oneBackup {
 			t.Errorf("failback is %q and one_backup %v, want %q and %v, for\n%s\n%s", p.Failback, p.OneBackup, tc.failback, tc.oneBackup, tc.frontend, tc.pool)
 		}
-		if implied := tc.failback != "" && !strings.Contains(tc.pool, "failback"); p.FailbackImplied != implied {
-			t.Errorf("FailbackImplied is not %v, for\n%s\n%s", implied, tc.frontend, tc.pool)
+		if implied := tc.failback != "" && !strings.Contains(tc.pool, "failback"); (p.Listing != settings.Listing{}) != implied {
+			t.Errorf("having a listing is not %v, for\n%s\n%s", implied, tc.frontend, tc.pool)
 		}
 		if closes := tc.failback != ""; p.Pool.CloseOnDown != closes || p.Members.CloseOnDown != closes || f.NAT() && f.NATCloseOnDown != closes {
 			t.Errorf("close_on_down is not %v everywhere, for\n%s\n%s", closes, tc.frontend, tc.pool)
@@ -99,5 +101,15 @@ func TestOnlyTheDefaultKeepsThePresentServersSessions(t *testing.T) {
 		if cfg.Pools[0].KeepPresent || len(Diff(byDefault, cfg)) == 0 {
 			t.Errorf("with %s, KeepPresent is %v, and a reload finds %v", line, cfg.Pools[0].KeepPresent, Diff(byDefault, cfg))
 		}
+	}
+}
+
+func TestAListingKnowsTheServersAndTheFirstOne(t *testing.T) {
+	listing := func(first, backup string) settings.Listing {
+		return listingOf([]settings.StaticBackend{{Host: first, Port: 7}, {Host: backup, Port: 7, Backup: true}})
+	}
+	ab, ba, ac := listing("a", "b"), listing("B", "a"), listing("a", "c")
+	if ab.All != ba.All || ab.First == ba.First || ab.All == ac.All || ab.First != ac.First {
+		t.Errorf("a and b: %v, b and a: %v, a and c: %v", ab, ba, ac)
 	}
 }

@@ -132,8 +132,12 @@ func (c *Config) Facts() map[string]string {
 
 // tablesOf returns digests of the checked settings.
 func tablesOf(c *Config) []content {
+	pools := slices.Clone(c.Pools)
+	for i := range pools {
+		pools[i].Listing = settings.Listing{} // it follows from the backends, and is no part of the protocol's digest
+	}
 	all := []content{
-		digest("cluster", c.Cluster), digest("vip", c.VIPs...), digest("frontend", c.Frontends...), digest("pool", c.Pools...),
+		digest("cluster", c.Cluster), digest("vip", c.VIPs...), digest("frontend", c.Frontends...), digest("pool", pools...),
 		digest("track", c.Tracks...), digest("bgp", c.BGP), digest("consul", c.Consul), digest("hook", c.Hooks...),
 		digest("template", c.Templates...), digest[any]("access_log", c.AccessLog, c.Syslog), digest("acme", c.ACME),
 		digest("labels", c.Labels), digest("tracing", c.Tracing), digest("control", c.Control), digest("proxy", c.Proxy),

@@ -35,8 +35,8 @@ type Pool struct {
 	CloseOnDown bool `json:"close_on_down,omitempty"`                                // close the connections to a backend that goes down
 
 	Failback string `json:"failback,omitempty"` // all or never; empty: new
-	// FailbackImplied says that the file does not set Failback, so the servers may not be the same for all balancers.
-	FailbackImplied bool `json:"failback_implied,omitempty"`
+	// Listing is set only if the file does not set Failback, so that the balancers may have servers of their own.
+	Listing Listing `json:"listing,omitzero"`
 	// KeepPresent lets the present server keep its sessions while it is down, until another server takes over. If it has
 	// closed its port, it keeps them even then.
 	KeepPresent bool `json:"keep_present,omitempty"`
@@ -46,6 +46,13 @@ type Pool struct {
 	SendProxy int      `json:"send_proxy,omitempty"`                                                // version of the PROXY header at the start of each connection; 0: none
 	Protocol  string   `json:"protocol,omitempty" toml:"protocol" default:"http1" oneof:"http1,h2"` // http1 or h2
 	TLS       *PoolTLS `json:"tls,omitempty"`                                                       // nil: plain text
+}
+
+// Listing has checksums of the servers of a pool, as the file spells them. Balancers compare them to learn whether they
+// list the same servers.
+type Listing struct {
+	First uint32 `json:"first"` // of the server that is no backup
+	All   uint32 `json:"all"`   // of all servers, in any order and role
 }
 
 // Affinity reports whether clients lose something for good when their backend leaves the pool for a moment.

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/config/settings"
+
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
@@ -15,7 +17,8 @@ type PoolView struct {
 	Up      []string `json:"up,omitempty"`      // IDs of the backends whose last check has passed
 	Present string   `json:"present,omitempty"` // ID of the backend that has all connections
 	Follow  bool     `json:"follow,omitempty"`  // only in [PeerViews]: see lbcore.PeerView
-	First   string   `json:"first,omitempty"`   // only with an implied failback: the ordinary server, or the lowest of its addresses
+
+	Listing settings.Listing `json:"listing,omitzero"` // only if the pool has failback = "all" by default
 
 	Choice Choice `json:"choice,omitzero"` // only between keepers
 
@@ -23,7 +26,7 @@ type PoolView struct {
 
 	Servers  []string `json:"servers,omitempty"`   // the [ServerOf] its backends, up or not
 	Stays    bool     `json:"stays,omitempty"`     // the pool has failback = "never"
-	Implied  bool     `json:"implied,omitempty"`   // the pool has failback = "all" only by default
+	Local    bool     `json:"local,omitempty"`     // a server that is no backup is on the balancer itself: see [IsLocal]
 	OnBackup bool     `json:"on_backup,omitempty"` // the present server is a backup
 	Complete bool     `json:"complete,omitempty"`  // no lookup is under way that could add to Servers
 }
@@ -36,21 +39,24 @@ func (v PoolView) Lacks(id string) bool {
 // Shared returns the part of a peer's view that applies to this balancer's pool.
 //
 // A file that sets failback says that all balancers have one writer. An implied failback does not: each balancer may have
-// servers of its own. So the peer's present server counts only if both list that server, and the same first one.
+// servers of its own. If the two list different servers, the peer's present server therefore counts only if both list it,
+// and the same first one. A peer that sends no listing counts as having the same servers.
 func (v PoolView) Shared(theirs PoolView) PoolView {
-	if !v.Implied {
+	var none settings.Listing
+	if v.Listing == none {
 		return theirs
 	}
-	theirs.Up = slices.DeleteFunc(slices.Clone(theirs.Up), func(id string) bool { return isLocal(ServerOf(id)) })
-	otherFirst := isLocal(v.First) || v.First != "" && theirs.First != "" && v.First != theirs.First
-	if otherFirst || isLocal(ServerOf(theirs.Present)) || v.Lacks(theirs.Present) {
+	theirs.Up = slices.DeleteFunc(slices.Clone(theirs.Up), func(id string) bool { return IsLocal(ServerOf(id)) })
+	otherServers := theirs.Listing != none && theirs.Listing.All != v.Listing.All
+	foreign := otherServers && (theirs.Listing.First != v.Listing.First || v.Lacks(theirs.Present))
+	if foreign || v.Local || IsLocal(ServerOf(theirs.Present)) {
 		theirs.Present = ""
 	}
 	return theirs
 }
 
-// isLocal reports whether a server is a loopback address or a Unix socket, and so another server on each balancer.
-func isLocal(server string) bool {
+// IsLocal reports whether a server is a loopback address or a Unix socket, and so another server on each balancer.
+func IsLocal(server string) bool {
 	at, _ := netip.ParseAddrPort(server)
 	return at.Addr().IsLoopback() || strings.HasPrefix(server, "/")
 }

@@ -56,6 +56,9 @@ func (c *choices) update(now time.Time, pool string, own ipc.PoolView, chooses b
 func (c *choices) compare(now time.Time, pool string, own ipc.PoolView, chooses bool, p peerChoice) {
 	ours, theirs := c.byPool[pool], p.view.Choice
 	leads := p.active && !chooses
+	if theirs.Server == "" && leads && !ipc.SameServer(p.view.Present, ours.Server) {
+		theirs = ours.Next(p.view.Present, now) // the active balancer's file may have failback = "all" just now
+	}
 	if theirs.Server == "" || theirs.At < ours.At || theirs.At == ours.At && !leads || theirs == ours {
 		return
 	}

@@ -150,6 +150,15 @@ func TestWhoseChoiceOfThePresentServerCounts(t *testing.T) {
 	}
 }
 
+func TestABackupStoresThePresentServerOfAnActiveThatSendsNoChoice(t *testing.T) {
+	c := startChooser("lb2", 1, map[string]ipc.Choice{"db": {Server: "a", At: 5}})
+	c.handlePoolViews(peers.ID{Node: "lb1"}, []byte(`{"db":{"up":["a","b"],"present":"b"}}`))
+	c.poolViews.updateChoices(time.Now(), []election.Peer{{Node: "lb1", State: election.Active}}, false)
+	if got := c.poolViews.choices.byPool["db"]; got.Server != "b" || got.At <= 5 {
+		t.Errorf("it stores %+v", got)
+	}
+}
+
 func TestAStoredServerThatHasLeftTheFileIsNotAwaited(t *testing.T) {
 	const stored, listed = "static 10.0.0.2:7", "static 10.0.0.1:7"
 	v := &startChooser("lb1", 1, map[string]ipc.Choice{"db": {Server: stored, At: 5}}).poolViews

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
@@ -69,16 +70,24 @@ func (v *poolViews) setOwn(pools map[string]ipc.PoolView) {
 func (v *poolViews) forPeers() map[string]ipc.PoolView {
 	out := make(map[string]ipc.PoolView, len(v.own))
 	for name, own := range v.own {
-		out[name] = ipc.PoolView{Up: own.Up, Present: own.Present, First: own.First, Choice: v.choices.byPool[name]}
+		out[name] = ipc.PoolView{Up: own.Up, Present: own.Present, Listing: own.Listing, Choice: v.choices.byPool[name]}
 	}
 	return out
 }
 
-// encode returns the message for the peers, or nil if it is too long. If not all pools fit, it has only those with
-// failback = "never". Balancers that see the same servers up choose alike in the other pools.
+// encode returns the message for the peers, or nil if it is too long. If it does not fit, it first loses the
+// listings, and then all pools but those with failback = "never". Balancers that see the same servers up choose alike in
+// the other pools.
 func (v *poolViews) encode() []byte {
 	views := v.forPeers()
 	b, err := json.Marshal(views)
+	if len(b) > peers.MaxPools {
+		for name, view := range views {
+			view.Listing = settings.Listing{}
+			views[name] = view
+		}
+		b, err = json.Marshal(views)
+	}
 	if len(b) > peers.MaxPools {
 		maps.DeleteFunc(views, func(name string, _ ipc.PoolView) bool { return !v.own[name].Stays })
 		b, err = json.Marshal(views)

@@ -1,12 +1,16 @@
 package keeper
 
 import (
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
 	"log/slog"
 	"reflect"
 	"testing"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 )
@@ -40,12 +44,13 @@ func TestAnImpliedFailbackSharesOnlyCommonServers(t *testing.T) {
 	const a, b, c, loopback, loopback6, socket = "10.0.0.1:7", "10.0.0.2:7", "10.0.0.3:7", "127.0.0.1:7", "[::1]:7", "unix:/run/db"
 	// view is the report of a proxy that lists these servers, and sees only the present one up.
 	view := func(implied bool, servers []string, present string) map[string]ipc.PoolView {
-		v := ipc.PoolView{Implied: implied, Complete: true, Present: "static " + present, Up: []string{"static " + present}}
+		v := ipc.PoolView{Complete: true, Present: "static " + present, Up: []string{"static " + present}}
 		for _, s := range servers {
 			v.Servers = append(v.Servers, ipc.ServerOf("static "+s))
 		}
-		if implied {
-			v.First = v.Servers[0]
+		if v.Local = ipc.IsLocal(v.Servers[0]); implied {
+			first := crc32.ChecksumIEEE([]byte(servers[0]))
+			v.Listing = settings.Listing{First: first, All: first + crc32.ChecksumIEEE([]byte(servers[1]))}
 		}
 		return map[string]ipc.PoolView{"db": v}
 	}
@@ -54,16 +59,17 @@ func TestAnImpliedFailbackSharesOnlyCommonServers(t *testing.T) {
 		present         string // the peer's
 		follows, seesUp bool
 	}{
-		"the same servers":       {[]string{a, b}, []string{a, b}, b, true, true},
-		"a common first server":  {[]string{a, loopback}, []string{a, loopback}, a, true, true},
-		"another first server":   {[]string{a, c}, []string{b, c}, b, false, true},
-		"only a common backup":   {[]string{a, c}, []string{b, c}, c, false, true},
-		"another order":          {[]string{a, b}, []string{b, a}, b, false, true},
-		"another backup":         {[]string{a, b}, []string{a, c}, c, false, true},
-		"loopback":               {[]string{loopback, b}, []string{loopback, b}, loopback, false, false},
-		"the backup of loopback": {[]string{loopback, b}, []string{loopback, b}, b, false, true},
-		"a backup on loopback":   {[]string{a, loopback6}, []string{a, loopback6}, loopback6, false, false},
-		"a socket":               {[]string{socket, b}, []string{socket, b}, socket, false, false},
+		"the same servers":          {[]string{a, b}, []string{a, b}, b, true, true},
+		"a common first server":     {[]string{a, loopback}, []string{a, loopback}, a, true, true},
+		"another first server":      {[]string{a, c}, []string{b, c}, b, false, true},
+		"only a common backup":      {[]string{a, c}, []string{b, c}, c, false, true},
+		"another order":             {[]string{a, b}, []string{b, a}, b, true, true},
+		"another address of a name": {[]string{a, b}, []string{a, b}, c, true, true},
+		"another backup":            {[]string{a, b}, []string{a, c}, c, false, true},
+		"loopback":                  {[]string{loopback, b}, []string{loopback, b}, loopback, false, false},
+		"the backup of loopback":    {[]string{loopback, b}, []string{loopback, b}, b, false, true},
+		"a backup on loopback":      {[]string{a, loopback6}, []string{a, loopback6}, loopback6, false, false},
+		"a socket":                  {[]string{socket, b}, []string{socket, b}, socket, false, false},
 	} {
 		for _, implied := range []bool{true, false} {
 			l, peer := &loop{log: slog.New(slog.DiscardHandler)}, poolViews{own: view(implied, tc.theirs, tc.present)}
@@ -74,6 +80,18 @@ func TestAnImpliedFailbackSharesOnlyCommonServers(t *testing.T) {
 				t.Errorf("%s, implied %v: the proxy is told %+v", name, implied, got)
 			}
 		}
+	}
+}
+
+func TestListingsDisplaceNoPoolFromTheReport(t *testing.T) {
+	v := poolViews{own: map[string]ipc.PoolView{}}
+	for i := range 140 {
+		const a, b = "static 192.168.42.21:7000", "static 192.168.42.22:7000"
+		v.own[fmt.Sprint("p", i)] = ipc.PoolView{Up: []string{a, b}, Present: a, Listing: settings.Listing{First: 1 << 31, All: 1 << 31}}
+	}
+	var sent map[string]ipc.PoolView
+	if err := json.Unmarshal(v.encode(), &sent); err != nil || len(sent) != len(v.own) {
+		t.Errorf("the report has %d of %d pools: %v", len(sent), len(v.own), err)
 	}
 }
 

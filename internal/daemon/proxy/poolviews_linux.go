@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
@@ -31,16 +30,14 @@ func (p *Process) allPoolViews(summary lbcore.Snapshot) map[string]ipc.PoolView 
 		}
 		v := ipc.PoolView{Present: pool.Present, Stays: pool.Failback == lbcore.FailbackNever, OnBackup: pool.OnBackup}
 		if s := p.setup.Load(); s != nil && s.pools[pool.Name] != nil {
-			v.Implied = s.pools[pool.Name].FailbackImplied
+			v.Listing = s.pools[pool.Name].Listing
 		}
 		for b := range p.backendsOf(pool.Name) {
 			if b.State != lbcore.StateDown && b.State != lbcore.StateMaint && b.Reason == "" {
 				v.Up = append(v.Up, b.ID)
 			}
 			v.Servers = appendServers(v.Servers, b.ID)
-			if server := ipc.ServerOf(b.ID); v.Implied && !b.Backup && server != "" {
-				v.First = min(cmp.Or(v.First, server), server)
-			}
+			v.Local = v.Local || !b.Backup && ipc.IsLocal(ipc.ServerOf(b.ID))
 		}
 		views[pool.Name] = v
 	}
