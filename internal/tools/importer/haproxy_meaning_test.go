@@ -138,6 +138,28 @@ func TestAFrontendThatEndsTLSKeepsItsDefaultPool(t *testing.T) {
 	}
 }
 
+// For a client without TLS, HAProxy sends no SNI, and does not verify the request's host.
+func TestTheClientsSNIIsTakenOverOnlyIfAllClientsUseTLS(t *testing.T) {
+	const secure, server = " bind :443 ssl crt /site.pem\n", " server a 10.0.0.1:443 ssl ca-file @system-ca sni ssl_fc_sni verifyhost a.test\n"
+	const backend = "backend web\n" + server + "backend other\nfrontend secure\n" + secure + " default_backend web\nfrontend plain\n bind :80\n"
+	for sections, taken := range map[string]bool{
+		"listen web\n" + secure + server:                  true,
+		"listen web\n bind :80\n" + secure + server:       false,
+		backend + " default_backend other\n":              true,
+		backend + " use_backend web if { path /a }\n":     false,
+		backend + " use_backend %[req.hdr(host),lower]\n": false,
+	} {
+		b := draft.New(draft.Options{ReadFile: noFile})
+		haproxy.Read(b, []draft.Source{{Name: "haproxy.cfg", Data: []byte("defaults\n mode http\n" + sections)}})
+		text, _ := b.Text()
+		line := 3 + strings.Count(sections[:strings.Index(sections, server)], "\n")
+		became, _ := b.LastResult(report.Position{File: "haproxy.cfg", Line: line})
+		if (became != report.Left) != taken || strings.Contains(text, "sni_from_host") != taken {
+			t.Errorf("the server is %s for\n%s\n%s", became, sections, text)
+		}
+	}
+}
+
 func TestMaxlifeWithoutAUnitIsInSeconds(t *testing.T) {
 	file := func(life string) string {
 		return httpDefaults + "listen web\n bind :80\n cookie S insert maxlife " + life + "\n server a 10.0.0.1:80 cookie a\n"

@@ -30,6 +30,7 @@ type proxy struct {
 	checkMethod    bool     // a line has named the method of the HTTP check
 	coversPaths    bool     // a rule or filter of it protects some paths, and so their other spellings too
 	forwardsFor    bool     // option forwardfor adds X-Forwarded-For, here or in one of its backends
+	plainClients   bool     // a bind without ssl leads to its servers
 	servers        []*server
 	steps          []checkStep // of tcp-check
 	connectStep    []string    // see findConnectStep
@@ -403,6 +404,11 @@ func (b *builder) survey() {
 	for _, p := range b.proxies {
 		b.userSets = b.userSets || p.needsPassword()
 		p.forwardsFor = slices.ContainsFunc(append(b.backendsOf(p), p), (*proxy).addsForwardedFor)
+		if slices.ContainsFunc(p.binds(), func(d directive) bool { return !slices.Contains(d.words, "ssl") }) {
+			for _, to := range append(b.backendsOf(p), p) {
+				to.plainClients = true
+			}
+		}
 		for _, d := range p.body {
 			if len(d.words) > 1 && (d.words[0] == "default_backend" || d.words[0] == "use_backend") {
 				b.reached[d.words[1]] = true

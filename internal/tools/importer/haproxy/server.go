@@ -464,6 +464,9 @@ func (t *serverTLS) keys(s *server) (k tlsKeys, why string) {
 	if hostSample.MatchString(t.sni) && !s.p.tcp {
 		k.name, k.sniFromHost = "", "send"
 		if strings.HasPrefix(t.sni, clientSNI) {
+			if s.p.plainClients {
+				return k, "sni " + t.sni + ": a bind without ssl leads here, and for its clients HAProxy sends no name; write sni str(NAME) or sni req.hdr(host)"
+			}
 			s.note("the request's host is sent as SNI, not the name in the client's handshake; they differ if a client uses one connection for several hosts")
 		}
 	}
