@@ -80,9 +80,9 @@ func TestIdentityHeadersAreRemovedOnEveryFrontendAndPool(t *testing.T) {
 	set()
 	l.expectSeen(t, "www", forged, "X-Client-Address: 10.0.0.1")
 
-	l.fe.Filters = []route.Filter{{Name: "own", FormatRequest: [][2]string{{"X-User", "%[req.hdr(x-user)]"}}}}
+	l.fe.Filters = []route.Filter{{Name: "own", FormatRequest: [][2]string{{"X-User", "%[req.fhdr(x-user)]"}}}}
 	set()
-	l.expectSeen(t, "www", "X-User: ann\r\n", "X-User: ann")
+	l.expectSeen(t, "www", "X-User: CN=Ann,O=Acme\r\n", "X-User: CN=Ann,O=Acme")
 
 	l.fe.Filters = nil
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
