@@ -9,8 +9,8 @@ type guardState struct {
 	guards []int // indexes of the rules that do not route the request, but whose protection it must still pass
 }
 
-// newRewrittenMatcher applies the protection of the filter entries that cover the path to which the rule rewrites the
-// request.
+// newRewrittenMatcher applies the filter entries that cover the path to which the rule rewrites the request. An entry
+// that covers it only as another spelling gives just its protection.
 func newRewrittenMatcher(v *frontendView, rule *ruleAction) filter {
 	if v.table == nil || rule == nil {
 		return nil
@@ -33,6 +33,8 @@ func newRewrittenMatcher(v *frontendView, rule *ruleAction) filter {
 			return x.badRequest("ambiguous_path")
 		}
 		x.addProtection(set)
+		r.Path = w.target
+		x.widened = v.table.conditions.Widened(x.widened, &r, &w.routing)
 		return proceed
 	})
 }
@@ -40,8 +42,8 @@ func newRewrittenMatcher(v *frontendView, rule *ruleAction) filter {
 func (v *frontendView) hasGuards() bool { return v.rules != nil && v.rules.table.HasGuards() }
 
 // newGuardAttachFilter applies the protection of the filter entries that the request's guards name in
-// route.Rule.Filters.
-func newGuardAttachFilter(v *frontendView, _ *ruleAction) filter {
+// route.Rule.Filters. They apply whole if the rewritten path fits the guard exactly.
+func newGuardAttachFilter(v *frontendView, rule *ruleAction) filter {
 	if !v.hasGuards() {
 		return nil
 	}
@@ -52,6 +54,11 @@ func newGuardAttachFilter(v *frontendView, _ *ruleAction) filter {
 				return x.reject(503, "no_filter")
 			}
 			x.addProtection(set)
+			if x.widened&set != 0 && rule != nil {
+				if r := x.routeRequest(); v.rules.table.RewritesInto(rule.index, k, &r, &x.w.routing) {
+					x.widened &^= set
+				}
+			}
 		}
 		return proceed
 	})

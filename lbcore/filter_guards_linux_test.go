@@ -128,6 +128,8 @@ func TestOnlyTheKeysThatProtectCoverOtherPaths(t *testing.T) {
 			Name: "static", Prefixes: []string{"/static"}, Auth: "staff", Attached: attached,
 			FormatRequest:  [][2]string{{"X-User", "%[user]"}},
 			SetResponse:    [][2]string{{"Cache-Control", "public"}},
+			AddResponse:    [][2]string{{"X-Frame-Options", "DENY"}},
+			RemoveResponse: []string{"Content-Type"},
 			FormatResponse: [][2]string{{"X-Server", "%s"}},
 			AllowOrigins:   []string{"*"},
 		}
@@ -137,17 +139,29 @@ func TestOnlyTheKeysThatProtectCoverOtherPaths(t *testing.T) {
 			l.fe.Rules = append(l.fe.Rules, route.Rule{Name: "static", Prefixes: static.Prefixes, Filters: []string{"static"}})
 		}
 		must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
-		for path, whole := range map[string]bool{"/static/a": true, "/%73tatic/a": true, "/Static/me": false, "/v2/static/me": false} {
+		for path, whole := range map[string]bool{"/static/a": true, "/%73tatic/a": true, "/Static/me": false, "/v2/static/a": true, "/v2/Static/me": false} {
 			l.expectStatus(t, 401, "www", path, "")
 			header, seen := l.expectStatus(t, 200, "www", path, "Origin: https://a.example\r\n"+basic("ann", "secret"))
 			if seen != "X-User: ann" {
 				t.Errorf("%s: the app has seen %q", path, seen)
+			}
+			if header.Get("X-Frame-Options") != "DENY" || header.Get("Content-Type") != "" {
+				t.Errorf("%s, attached %v: the response is not restricted: %v", path, attached, header)
 			}
 			for _, name := range []string{"Cache-Control", "X-Server", "Access-Control-Allow-Origin"} {
 				if _, has := header[name]; has != whole {
 					t.Errorf("%s, attached %v: %s is %q", path, attached, name, header[name])
 				}
 			}
+		}
+
+		preflight, err := http.NewRequest("OPTIONS", "http://"+l.addr+"/v2/static/a", nil)
+		must(t, err)
+		preflight.Close, preflight.Header = true, http.Header{"Origin": {"https://a.example"}, "Access-Control-Request-Method": {"GET"}}
+		resp, err := http.DefaultClient.Do(preflight)
+		must(t, err)
+		if resp.Body.Close(); resp.StatusCode != 204 {
+			t.Errorf("attached %v: a rewritten preflight gets a %d", attached, resp.StatusCode)
 		}
 
 		l.fe.Filters[0].RequireBackends = []route.Required{{Pool: "web", Count: 2}}

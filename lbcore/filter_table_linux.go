@@ -32,6 +32,14 @@ func (s *tableState) addProtection(set uint64) {
 	s.fitting |= set
 }
 
+// responseChangesOf returns what a fitting entry does to this request's response.
+func (s *tableState) responseChangesOf(e *filterEntry) *headerChanges {
+	if s.widened&e.bit != 0 {
+		return &e.widenedResponse
+	}
+	return &e.response
+}
+
 // newTableMatcher sets x.fitting to the entries whose conditions match the request. It must run before the router: both
 // use worker.routing, and later filters need the router's match there.
 func newTableMatcher(v *frontendView) filter {
@@ -153,17 +161,18 @@ func (x *exchange) responseChanges(p *http1.Response) *http1.Fields {
 	f.Merge(x.responseEdits)
 	if p != nil {
 		f.Merge(x.signInResponse)
-		for e := range x.view.table.each(x.fittingWhole()) {
-			p.DropMatching(e.response.dropped)
+		for e := range x.view.table.each(x.fitting) {
+			p.DropMatching(x.responseChangesOf(e).dropped)
 		}
 	}
-	for e := range x.view.table.each(x.fittingWhole()) {
-		f.Merge(e.response.fields)
+	for e := range x.view.table.each(x.fitting) {
+		c := x.responseChangesOf(e)
+		f.Merge(c.fields)
 		if p != nil {
-			x.setFormatted(f, e.response.formatted, false)
+			x.setFormatted(f, c.formatted, false)
 		}
-		for i := 0; p != nil && i < len(e.response.substitutions); i++ {
-			p.Substitute(f, &e.response.substitutions[i])
+		for i := 0; p != nil && i < len(c.substitutions); i++ {
+			p.Substitute(f, &c.substitutions[i])
 		}
 	}
 	x.mergeCORS(f, p)

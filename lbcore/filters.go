@@ -32,6 +32,7 @@ type filterTable struct {
 
 type filterEntry struct {
 	*route.Filter
+	bit               uint64 // the set that has only this entry
 	allow, deny       route.Networks
 	rate              limit.Rate
 	rateID            uint32
@@ -40,6 +41,7 @@ type filterEntry struct {
 	signIn            *forwardAuth // nil: no sign-in service
 	cors              *corsPolicy  // nil: no CORS
 	request, response headerChanges
+	widenedResponse   headerChanges // the part of response that belongs to route.Filter.Protection
 	responseCondition route.ResponseCondition
 }
 
@@ -56,6 +58,12 @@ func newHeaderChanges(e http1.Edit, edits []route.HeaderEdit, requests bool) (c 
 		c.substitutions = append(c.substitutions, http1.Substitution{Name: strings.ToLower(s.Name), Pattern: s.Regexp(), Replacement: []byte(s.Replacement)})
 	}
 	c.fields, err = http1.NewEdit(e, requests)
+	return c, err
+}
+
+func newResponseChanges(f route.Filter) (headerChanges, error) {
+	c, err := newHeaderChanges(http1.Edit{Set: f.SetResponse, Add: f.AddResponse, Remove: f.RemoveResponse}, f.EditResponse, false)
+	c.dropped, c.formatted = namePatterns(f.RemoveResponseRegex), newFormattedHeaders(f.FormatResponse, logformat.InResponse)
 	return c, err
 }
 
@@ -80,16 +88,16 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 	t.signInHeaders = route.SignInHeadersOf(c.Filters)
 	users := map[string]*userList{}
 	for i, f := range c.Filters {
-		e := filterEntry{Filter: &f, allow: route.NewNetworks(f.Allow), deny: route.NewNetworks(f.Deny), rate: limit.NewRate(f.Rate)}
+		e := filterEntry{Filter: &f, bit: 1 << i, allow: route.NewNetworks(f.Allow), deny: route.NewNetworks(f.Deny), rate: limit.NewRate(f.Rate)}
 		if e.request, err = newHeaderChanges(http1.Edit{Set: f.SetRequest, Add: f.AddRequest, Remove: f.RemoveRequest}, f.EditRequest, true); err != nil {
 			return nil, fmt.Errorf("filter %q: %w", f.Name, err)
 		}
-		if e.response, err = newHeaderChanges(http1.Edit{Set: f.SetResponse, Add: f.AddResponse, Remove: f.RemoveResponse}, f.EditResponse, false); err != nil {
+		if e.response, err = newResponseChanges(f); err != nil {
 			return nil, fmt.Errorf("filter %q: %w", f.Name, err)
 		}
-		e.request.dropped, e.response.dropped = namePatterns(f.RemoveRequestRegex), namePatterns(f.RemoveResponseRegex)
+		e.widenedResponse, _ = newResponseChanges(f.Protection()) // a part of what has just been accepted
+		e.request.dropped = namePatterns(f.RemoveRequestRegex)
 		e.request.formatted = newFormattedHeaders(f.FormatRequest, logformat.InRequest)
-		e.response.formatted = newFormattedHeaders(f.FormatResponse, logformat.InResponse)
 		if f.Auth != "" {
 			k := slices.IndexFunc(c.Auth, func(a Auth) bool { return a.Name == f.Auth })
 			if k < 0 {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -444,11 +445,12 @@ func withoutPort(host []byte) []byte {
 
 // Explanation says why a request matches its rule.
 type Explanation struct {
-	Winner int    // index of the rule; -1: none
-	Guards []int  // other rules whose protection the request must meet: see [Table.Protect]
-	Why    string // why the request is refused; else empty
-	Path   string // the path as it was compared, decoded; empty if there is none
-	Sends  string // the path that the backend gets, or that replaces {path} in a redirect
+	Winner        int    // index of the rule; -1: none
+	Guards        []int  // other rules whose protection the request must meet: see [Table.Protect]
+	RewrittenInto []int  // the Guards that the rewritten path fits exactly; see [Table.RewritesInto]
+	Why           string // why the request is refused; else empty
+	Path          string // the path as it was compared, decoded; empty if there is none
+	Sends         string // the path that the backend gets, or that replaces {path} in a redirect
 
 	Location string // the target, if the rule redirects
 	Steps    []Step // one for each rule up to the first that fits
@@ -473,6 +475,7 @@ func (t *Table) Explain(r *Request) Explanation {
 		return e
 	}
 	e.Winner, e.Guards = t.Protect(i, r, &s)
+	e.RewrittenInto = slices.DeleteFunc(slices.Clone(e.Guards), func(k int) bool { return !t.RewritesInto(i, k, r, &s) })
 	var path []byte
 	if len(r.Path) > 0 && r.Path[0] == '/' {
 		path = compared(r.Path, t.raw)

@@ -31,6 +31,11 @@ func (q *request) applyFilters(
 		return true, nil
 	}
 	widened := table.Widened(set, &q.r, new(route.Scratch))
+	if afterRewrite != 0 {
+		rewritten := q.r
+		rewritten.Path = []byte(sends)
+		widened = table.Widened(widened, &rewritten, new(route.Scratch))
+	}
 	var applying []route.Filter
 	undecided := map[string]bool{}
 	for i, f := range filters {

@@ -49,19 +49,26 @@ func TestProtectionOfOtherSpellingsIsExplained(t *testing.T) {
 }
 
 func TestAnotherSpellingShowsOnlyTheEffectsThatProtect(t *testing.T) {
-	routes := []settings.Routes{{Frontend: "f", Listen: ":80", Pool: "web", Filters: []route.Filter{{
-		Name: "static", Prefixes: []string{"/static"}, Auth: "staff", SetResponse: [][2]string{{"Cache-Control", "public"}},
-	}}}}
-	for path, want := range map[string]string{
-		"/static/a":  "[{static [demands a password of staff sets response header Cache-Control]}]",
-		"/Static/me": "[{static [demands a password of staff]}]",
-	} {
-		a, err := trace.Explain(routes, trace.Query{URL: "http://www" + path})
-		if err != nil {
-			t.Fatal(err)
+	const protection = "[{static [demands a password of staff sets response header X-Frame-Options"
+	const widened, whole = protection + "]}]", protection + " sets response header Cache-Control]}]"
+	for _, attached := range []bool{false, true} {
+		static := route.Filter{
+			Name: "static", Prefixes: []string{"/static"}, Auth: "staff", Attached: attached,
+			SetResponse: [][2]string{{"X-Frame-Options", "DENY"}, {"Cache-Control", "public"}},
 		}
-		if got := fmt.Sprint(a.Filters); got != want {
-			t.Errorf("%s: %s, want %s", path, got, want)
+		rules := []route.Rule{{Name: "v2", Prefixes: []string{"/v2"}, ReplacePrefix: "/"}}
+		if attached {
+			rules = append(rules, route.Rule{Name: "static", Prefixes: static.Prefixes, Filters: []string{"static"}})
+		}
+		routes := []settings.Routes{{Frontend: "f", Listen: ":80", Pool: "web", Rules: rules, Filters: []route.Filter{static}}}
+		for path, want := range map[string]string{"/static/a": whole, "/Static/me": widened, "/v2/static/a": whole, "/v2/Static/me": widened} {
+			a, err := trace.Explain(routes, trace.Query{URL: "http://www" + path})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := fmt.Sprint(a.Filters); got != want {
+				t.Errorf("%s, attached %v: %s, want %s", path, attached, got, want)
+			}
 		}
 	}
 }

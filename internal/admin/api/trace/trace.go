@@ -296,9 +296,12 @@ func (q *request) explain(f settings.Routes) (*Result, error) {
 		a.Rule = rule.Name
 	}
 	a.Warnings = append(a.Warnings, guardWarnings(table, e)...)
-	attached := slices.Clone(rule.Filters)
+	attached, whole := slices.Clone(rule.Filters), slices.Clone(rule.Filters)
 	for _, k := range e.Guards {
 		attached = append(attached, table.Rule(k).Filters...)
+	}
+	for _, k := range e.RewrittenInto {
+		whole = append(whole, table.Rule(k).Filters...)
 	}
 	for _, h := range table.HiddenFor(&q.r, e.Winner) {
 		a.Warnings = append(a.Warnings, fmt.Sprintf("rule %s hides the %s of rule %s, which fits too; a [[frontend.filter]] would apply", rule.Name, h.What, table.Rule(h.Rule).Name))
@@ -312,7 +315,7 @@ func (q *request) explain(f settings.Routes) (*Result, error) {
 	denied := ""
 	for _, filter := range f.Filters {
 		if slices.Contains(attached, filter.Name) {
-			if !slices.Contains(rule.Filters, filter.Name) {
+			if !slices.Contains(whole, filter.Name) {
 				filter = filter.Protection()
 			}
 			a.Filters, denied = append(a.Filters, Filter{filter.Name, filter.Effects()}), cmp.Or(denied, q.deniedBy(&filter))
