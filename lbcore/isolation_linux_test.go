@@ -206,7 +206,7 @@ func (s *unrulySite) answer() bool {
 func (s *unrulySite) settle() {
 	testenv.Until(s.t, "the requests come to rest", func() (bool, string) {
 		now := s.tally()
-		atRest := now.begun == int64(len(s.calls)) && now.running == now.held+now.queued && now.places == now.held
+		atRest := now.begun == int64(len(s.calls)) && now.running == now.places+now.queued && now.places <= now.held
 		if atRest && now.queued > 0 && now.places < s.places { // a retry may wait for one app, or a loop is yet to wake
 			lbcore.Settle(s.Proxy)
 			lbcore.Settle(s.Proxy) // the last loop may have woken the first
