@@ -58,6 +58,9 @@ func (x *exchange) countTunnelEnd() {
 // there may be more to do.
 func (x *exchange) pumpTunnel() bool {
 	more, ok := x.tunnelUp()
+	if !ok {
+		x.passLastBytes()
+	}
 	ok = ok && !x.tunnel.backendGone
 	if ok && !x.c.broken {
 		var down bool
@@ -78,6 +81,18 @@ func (x *exchange) pumpTunnel() bool {
 		return more
 	}
 	return false
+}
+
+// passLastBytes passes on what the backend has sent before its connection broke, as far as the client takes it now. That
+// may be the backend's reason for refusing the rest.
+func (x *exchange) passLastBytes() {
+	x.up.readable = true
+	if x.up.tls != nil {
+		x.up.tls.drained = false
+	}
+	for more, ok := true, true; more && ok && !x.tunnel.backendDone && !x.c.broken; {
+		more, ok = x.tunnelDown()
+	}
 }
 
 // tunnelUp moves bytes from the client to the backend; ok is false if the

@@ -1032,3 +1032,19 @@ func TestA101WithFramingFieldsOpensATunnel(t *testing.T) {
 		}
 	}
 }
+
+// The proxy learns of the reset from its own write, before it has read the refusal.
+func TestARefusalIsPassedOnAlthoughTheClientGoesOnSending(t *testing.T) {
+	b, conns := heldBackend(t, "a")
+	l := newTestbed(t, one(b), tcpMode, oneLoop)
+	c := l.send("/")
+	app := <-conns
+	release := lbcore.HoldLoops(l.Proxy)
+	c.send(strings.Repeat("x", 8<<10)) // too much for a batch, which reports no error
+	app.send("no")
+	app.reset()
+	release()
+	if got, err := io.ReadAll(c.r); string(got) != "no" || err == nil {
+		t.Errorf("the client gets %q and %v, want the refusal and a reset", got, err)
+	}
+}
