@@ -18,7 +18,10 @@ var (
 		"x-content-type-options", "x-frame-options", "x-robots-tag",
 	}
 	// keptHeaders are those that a widened match does not remove, since the page may rely on them for its protection.
-	keptHeaders = append([]string{"cache-control", "expires", "pragma", "vary"}, restrictingHeaders...)
+	keptHeaders = append([]string{
+		"cache-control", "expires", "pragma", "vary",
+		"cross-origin-embedder-policy", "cross-origin-opener-policy", "cross-origin-resource-policy",
+	}, restrictingHeaders...)
 	// restrictsCaching matches the values of Cache-Control that keep a shared cache from serving a response by itself.
 	restrictsCaching = regexp.MustCompile(`(?i)(^|,)\s*(no-store|no-cache|private)\s*(,|$)`)
 )
@@ -27,7 +30,9 @@ var (
 // the request's headers, on which the app may rely to know who the client is, and the changes that restrict the response.
 // f must be valid.
 func (f Filter) Protection() Filter {
-	f.SetResponse, f.AddResponse, f.FormatResponse = restricting(f.SetResponse), restricting(f.AddResponse), restricting(f.FormatResponse)
+	// A header is added instead of set, since the page may have a stricter value of its own.
+	f.SetResponse, f.AddResponse = nil, restricting(slices.Concat(f.SetResponse, f.AddResponse))
+	f.FormatResponse = restricting(f.FormatResponse)
 	f.RemoveResponse = slices.DeleteFunc(slices.Clone(f.RemoveResponse), func(name string) bool {
 		return slices.Contains(keptHeaders, strings.ToLower(name))
 	})

@@ -17,8 +17,9 @@ func TestProtectionKeepsTheChangesThatRestrictAResponse(t *testing.T) {
 		{"Cache-Control", `public, no-cache="Set-Cookie"`},
 		{"X-Frame-Options", "DENY"},
 		{"Content-Type", "text/css"},
-	}, []string{"Cache-Control", "X-Debug", "Vary", "Content-Security-Policy"}, []string{"^X-Frame", "^x-debug-"})
+	}, []string{"Cache-Control", "X-Debug", "Vary", "Content-Security-Policy", "Cross-Origin-Resource-Policy"}, []string{"^X-Frame", "^x-debug-"})
 	want := filter([][2]string{{"cache-control", "max-age=0, No-Store"}, {"X-Frame-Options", "DENY"}}, []string{"X-Debug"}, []string{"^x-debug-"})
+	want.SetResponse, want.AddResponse = nil, append(want.SetResponse, want.AddResponse...)
 	if got := f.Protection(); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\nwant %+v", got, want)
 	}

@@ -49,8 +49,8 @@ func TestProtectionOfOtherSpellingsIsExplained(t *testing.T) {
 }
 
 func TestAnotherSpellingShowsOnlyTheEffectsThatProtect(t *testing.T) {
-	const protection = "[{static [demands a password of staff sets response header X-Frame-Options"
-	const widened, whole = protection + "]}]", protection + " sets response header Cache-Control]}]"
+	const widened = "[{static [demands a password of staff adds response header X-Frame-Options]}]"
+	const whole = "[{static [demands a password of staff sets response header X-Frame-Options sets response header Cache-Control]}]"
 	for _, attached := range []bool{false, true} {
 		static := route.Filter{
 			Name: "static", Prefixes: []string{"/static"}, Auth: "staff", Attached: attached,
