@@ -3,7 +3,7 @@ package lbcore
 import (
 	"bytes"
 	"errors"
-	"strings"
+	"regexp"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 	"golang.org/x/sys/unix"
@@ -72,16 +72,21 @@ func (b *Backend) stopSharing(cause string) {
 
 // quotesEarlierBody reports whether the response in x.resp reveals the body of the connection's previous request. An app
 // may accept a request without reading its body. A simple server, such as Python's, then takes that body for the
-// beginning of the next request. It refuses that as malformed, and its reason phrase quotes the body with our method
-// glued to the end.
+// beginning of the next request. It refuses that as malformed, with a reason phrase such as
+//
+//	Unsupported method ('password=secretGET')
+//
+// in which our method is not the first thing that is quoted.
 func (x *exchange) quotesEarlierBody() bool {
 	p := &x.resp
 	if p.Status != 400 && p.Status != 501 || p.KeepAlive || !x.up.carriedBody {
 		return false
 	}
-	at := bytes.LastIndex(p.Reason, bytes.TrimRight(x.method[:], "\x00"))
-	return at > 0 && !strings.ContainsRune(` '"(`, rune(p.Reason[at-1]))
+	quote := quotedInReason.FindSubmatch(p.Reason)
+	return quote != nil && bytes.LastIndex(quote[1], bytes.TrimRight(x.method[:], "\x00")) > 0
 }
+
+var quotedInReason = regexp.MustCompile(`\(['"](.*)['"]\)$`)
 
 var errUnreadBody = errors.New("it has taken the body of a request for the next request")
 

@@ -208,8 +208,16 @@ func TestAWriteDoesNotGetTheUnreadBodyOfAnotherClient(t *testing.T) {
 	}
 }
 
-func TestAnOrdinaryRefusalAfterABodyIsPassedOn(t *testing.T) {
-	for _, status := range []string{"400 Bad Request", "400 GET needs a query", "501 Unsupported method ('GET')"} {
+func TestOnlyARefusalThatQuotesAnEarlierBodyIsWithheld(t *testing.T) {
+	for status, quotes := range map[string]bool{
+		"400 Bad Request":                                      false,
+		"400 GET needs a query":                                false,
+		"400 BAD TARGET":                                       false,
+		"501 Unsupported method ('GET')":                       false,
+		`501 Unsupported method ('"secret"GET')`:               true,
+		"400 Bad request syntax ('a secret GET / HTTP/1.1')":   true,
+		`400 Bad request syntax ("it's secretGET / HTTP/1.1")`: true,
+	} {
 		b, conns := heldBackend(t, "a")
 		l := newTestbed(t, one(b), oneLoop, longChecks)
 		c := l.dial()
@@ -223,7 +231,11 @@ func TestAnOrdinaryRefusalAfterABodyIsPassedOn(t *testing.T) {
 		_, err = app.request()
 		must(t, err)
 		app.send("HTTP/1.1 " + status + "\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
-		if resp, _ := c.response(t, "GET"); resp.Status != status || l.sentSurplus() {
+		if quotes {
+			(<-conns).send(okResponse)
+			status = "200 OK"
+		}
+		if resp, _ := c.response(t, "GET"); resp.Status != status || l.sentSurplus() != quotes {
 			t.Errorf("%s, want %s; the backend is blamed: %v", resp.Status, status, l.sentSurplus())
 		}
 	}
