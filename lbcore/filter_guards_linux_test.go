@@ -164,7 +164,8 @@ func TestOnlyTheKeysThatProtectCoverOtherPaths(t *testing.T) {
 			t.Errorf("attached %v: a rewritten preflight gets a %d", attached, resp.StatusCode)
 		}
 
-		l.fe.Filters[0].RequireBackends = []route.Required{{Pool: "web", Count: 2}}
+		static.RequireBackends = []route.Required{{Pool: "web", Count: 2}}
+		l.fe.Filters = []route.Filter{static}
 		must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
 		l.expectStatus(t, 503, "www", "/static/a", basic("ann", "secret"))
 		l.expectStatus(t, 200, "www", "/Static/me", basic("ann", "secret"))
