@@ -96,7 +96,7 @@ func TestTheFailoverScriptUndoesItsFaultAndPrintsItsTableWhateverHappens(t *test
 // failOverStandIns runs the script with the programs of testdata/standins, in a process group of its own, as a terminal does.
 func failOverStandIns(t *testing.T, quirks, steps string) (out, calls string, code int) {
 	t.Helper()
-	testenv.StartsTandem(t) // so that go test notices a change of the script
+	watchScripts(t)
 	ctx, cancel := context.WithTimeout(t.Context(), testenv.Patience)
 	defer cancel()
 	// A shell cannot trap a signal that is ignored at its start, as SIGINT is in a background job.

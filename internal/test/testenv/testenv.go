@@ -6,17 +6,11 @@
 package testenv
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"math/rand/v2"
 	"net"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"runtime"
-	"strings"
-	"sync"
 	"syscall"
 )
 
@@ -95,48 +89,3 @@ func isFree(port int) bool {
 	l.Close()
 	return true
 }
-
-// Tandem builds the program of this module at path. It uses go run because go caches the linked program for go run, but
-// not for go build. So the program is linked once, and not for each package that starts it.
-func Tandem(path string) error {
-	out, err := exec.Command("go", "run", "-exec", "cp", "github.com/tandem-lb/tandem/cmd/tandem", path).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("build tandem: %w\n%s", err, out)
-	}
-	return nil
-}
-
-// StartsTandem is for tests that start the program, if TestMain has built it. It looks at the sources: go test keeps the
-// result of a test until a file changes that the test has looked at, and knows nothing of the programs that it starts.
-func StartsTandem(t T) {
-	t.Helper()
-	if err := statSources(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-var statSources = sync.OnceValue(func() error {
-	root, err := os.Getwd()
-	if err != nil {
-		return err
-	}
-	for ; ; root = filepath.Dir(root) {
-		if _, err := os.Stat(filepath.Join(root, "go.mod")); err == nil {
-			break
-		}
-		if root == filepath.Dir(root) {
-			return errors.New("there is no go.mod above this folder")
-		}
-	}
-	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case d.IsDir() && path != root && (d.Name() == "testdata" || d.Name()[0] == '.'):
-			return filepath.SkipDir
-		case d.Type().IsRegular() && !strings.HasSuffix(path, "_test.go"):
-			_, err = os.Stat(path) // go notes this call
-		}
-		return err
-	})
-})
