@@ -3,6 +3,8 @@ package delivery
 import (
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // keptClient keeps one connection to the VIP. It sends one request at once, and another one when /tmp/again exists.
@@ -16,6 +18,7 @@ ask
 // When a keeper has died, systemd starts another one. The proxy serves meanwhile, and the new keeper adopts it with its
 // connections.
 func TestSystemdLetsTheNextKeeperAdoptTheProxy(t *testing.T) {
+	testenv.ForFullCI(t)
 	asked(t)
 	t.Parallel()
 	m := debMachine(t)

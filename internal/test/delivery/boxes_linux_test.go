@@ -76,7 +76,7 @@ func TestTheVagrantfileIsValidWithoutAPackage(t *testing.T) {
 
 // The real Vagrant runs with stand-ins for VirtualBox, for the server of the box, and for a Go that ends the run.
 func TestVagrantBuildsThePackageOnlyOnceItHasABox(t *testing.T) {
-	testenv.ForCI(t)
+	testenv.ForFullCI(t)
 	t.Parallel()
 	need(t, "vagrant", "vagrant")
 	boxes := t.TempDir()

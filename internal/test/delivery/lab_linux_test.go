@@ -110,14 +110,17 @@ func TestTheDockerSiteFailsOver(t *testing.T) {
 			}
 		}
 	}
-	if out, err := do(interruptPause); err != nil {
-		t.Errorf("an interrupted step has left its balancer paused, or its client running: %v\n%s", err, out)
-	}
-	for _, c := range smallImageCases {
-		if out, _ := do("cd deploy/docker; exec 2>&1; " + c.script); !strings.Contains(out, c.want) {
-			t.Errorf("%s\nwant %q, got:\n%s", c.script, c.want, out)
+	t.Run("mishaps", func(t *testing.T) {
+		testenv.ForFullCI(t)
+		if out, err := do(interruptPause); err != nil {
+			t.Errorf("an interrupted step has left its balancer paused, or its client running: %v\n%s", err, out)
 		}
-	}
+		for _, c := range smallImageCases {
+			if out, _ := do("cd deploy/docker; exec 2>&1; " + c.script); !strings.Contains(out, c.want) {
+				t.Errorf("%s\nwant %q, got:\n%s", c.script, c.want, out)
+			}
+		}
+	})
 }
 
 // onLocalhost asks for the site and its status page once, as a browser on any host does.

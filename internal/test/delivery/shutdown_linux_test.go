@@ -4,10 +4,13 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // A client that keeps its connection would hold the drain for five minutes, which is longer than this test waits.
 func TestAHostThatShutsDownDoesNotWaitForTheWholeDrain(t *testing.T) {
+	testenv.ForFullCI(t)
 	asked(t)
 	t.Parallel()
 	lan := newSegment(t)
