@@ -18,7 +18,7 @@ jobs:
       matrix:
         steps:
           - format vet staticcheck darwin api race
-          - tests container
+          - container tests e2e
           - demo delivery faults hiccups databases kernel user
     uses: ./.github/workflows/steps.yml
     with:
@@ -31,7 +31,8 @@ jobs:
       matrix:
         steps:
           - format vet staticcheck darwin api tests container long user
-          - e2e
+          - e2e/apply e2e/election e2e/forwarding e2e/handover e2e/imported e2e/manual
+          - e2e/matrix e2e/pools e2e/processes e2e/routing e2e/security e2e/status
           - demo delivery faults databases docker kernel
           - race daemon_race fuzz
           - schedules mutants hiccups

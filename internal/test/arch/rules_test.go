@@ -24,7 +24,7 @@ var ownership = []struct {
 	{"github.com/pelletier/go-toml", []string{"internal/config", "internal/test/configtest"}, "one place reads files; tests write them"},
 	{"github.com/prometheus/procfs", []string{"internal/tools/doctor"}, "the doctor examines the host"},
 	{"github.com/prometheus/client_golang", []string{"internal/admin/metrics"}, "one place counts for Prometheus, in a registry of its own"},
-	{"github.com/quic-go/quic-go", []string{"lbcore/internal/h3", "lbcore/*_test.go", "internal/test/e2e", "internal/test/bench"}, "wrapped once; tests are clients"},
+	{"github.com/quic-go/quic-go", []string{"lbcore/internal/h3", "lbcore/*_test.go", "internal/test/e2e", "internal/test/kit/rig", "internal/test/bench"}, "wrapped once; tests are clients"},
 	{"github.com/mdlayher/sdnotify", []string{"internal/daemon/keeper", "internal/agent", "cmd/tandem"}, "only what systemd starts talks to it"},
 }
 

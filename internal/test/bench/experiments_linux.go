@@ -137,7 +137,7 @@ func slowestOf(event string) experiment {
 // cellOf measures the outage in a cell of the matrix of modes and networks.
 func cellOf(cell string) experiment {
 	return experiment{"cell `" + cell + "`", func(r *runner) (observed, error) {
-		return r.goTest("./internal/test/e2e", "-run", "^$", "-bench", "Matrix/^"+cell+"$", "-benchtime", "1x")
+		return r.goTest("./internal/test/e2e/matrix", "-run", "^$", "-bench", "Matrix/^"+cell+"$", "-benchtime", "1x")
 	}}
 }
 

@@ -62,7 +62,7 @@ func newMigration(t *testing.T) *migration {
 	return g
 }
 
-// TestTheMigrationGuideIsWordForWord follows the guide, there and back. internal/test/e2e does so, too, as an ordinary user
+// TestTheMigrationGuideIsWordForWord follows the guide, there and back. internal/test/e2e/manual does so, too, as an ordinary user
 // and with an exact client, and counts the VIP's owners.
 func TestTheMigrationGuideIsWordForWord(t *testing.T) {
 	testenv.ForFullCI(t)

@@ -46,7 +46,7 @@ func TestMutants(t *testing.T) {
 				if out, err := exec.Command("go", "build", "-overlay", overlay, "-o", program, "../../../cmd/tandem").CombinedOutput(); err != nil {
 					t.Fatalf("it does not build: %v\n%s", err, out)
 				}
-				test = exec.Command("go", "test", "../e2e", "-run", "TestSequences", "-shorten=false", "-sequence", m.sequence)
+				test = exec.Command("go", "test", "../e2e/matrix", "-run", "TestSequences", "-shorten=false", "-sequence", m.sequence)
 				test.Env = append(os.Environ(), "TANDEM_E2E_BINARY="+program)
 				if err := errors.Join(os.Chmod(dir, 0o755), os.Chmod(filepath.Dir(dir), 0o755)); err != nil { // its processes run as other users
 					t.Fatal(err)

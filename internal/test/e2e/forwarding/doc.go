@@ -1,0 +1,2 @@
+// Package forwarding tests the modes in which the kernel carries the connections.
+package forwarding

@@ -1,0 +1,2 @@
+// Package manual runs the examples, recipes and guides of the manual.
+package manual

@@ -1,0 +1,2 @@
+// Package matrix tests each mode in each kind of network, through single faults and sequences of them.
+package matrix

@@ -1,0 +1,2 @@
+// Package pools tests how backends join, leave and are chosen.
+package pools

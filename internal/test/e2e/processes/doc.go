@@ -1,0 +1,2 @@
+// Package processes tests the death, replacement and readiness of a balancer's processes.
+package processes

@@ -1,0 +1,2 @@
+// Package security tests keys, certificates, secrets and open ports.
+package security
