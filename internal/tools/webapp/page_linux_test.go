@@ -34,7 +34,7 @@ func TestThePageFollowsAFailover(t *testing.T) {
 	}))
 	defer site.Close()
 	ctx, cancel := chromedp.NewExecAllocator(t.Context(), append(chromedp.DefaultExecAllocatorOptions[:],
-		chromedp.ExecPath(path), chromedp.NoSandbox, chromedp.WSURLReadTimeout(testenv.Patience))...)
+		chromedp.ExecPath(path), chromedp.NoSandbox, chromedp.StartTimeout(testenv.Patience), chromedp.WSURLReadTimeout(testenv.Patience))...)
 	defer cancel()
 	ctx, closeTab := chromedp.NewContext(ctx)
 	defer closeTab()

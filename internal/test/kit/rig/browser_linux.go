@@ -61,7 +61,7 @@ func (s *Site) NewBrowser(url string, flags ...chromedp.ExecAllocatorOption) *Br
 		testenv.Missing(t, "chromium: apt-get install chromium")
 	}
 	// Chromium's own sandbox needs rights that a test may lack. The browser loads only our page.
-	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox, chromedp.Flag("disable-gpu", true),
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox, chromedp.StartTimeout(testenv.Patience), chromedp.Flag("disable-gpu", true),
 		chromedp.UserDataDir(t.TempDir()), chromedp.ModifyCmdFunc(s.onTheClient))
 	ctx, cancel := chromedp.NewExecAllocator(context.Background(), append(options, flags...)...)
 	t.Cleanup(cancel)
