@@ -181,6 +181,7 @@ func TestTheReferenceTellsDefaultBoundsAndNeedOfEachKey(t *testing.T) {
 }
 
 func TestADocumentedDefaultIsTheDefault(t *testing.T) {
+	identical := cmp.FilterValues(reflect.DeepEqual, cmp.Ignore()) // which takes cmp much longer to find
 	eachReference(t, func(t *testing.T, r reference) {
 		for _, doc := range r.documentedKeys() {
 			literal := literalDefault.FindStringSubmatch(doc.comment)
@@ -192,7 +193,7 @@ func TestADocumentedDefaultIsTheDefault(t *testing.T) {
 				without := r.mustParse(t, doc.above+"\n"+doc.below)
 				growth := cmpopts.IgnoreFields(settings.HTTP2{}, "StreamWindowSet", "WindowSet") // a set window is fixed, as documented
 				shutdown := cmpopts.IgnoreFields(Proxy{}, "DrainTimeSet")                        // a set time holds for a reboot too, as documented
-				if diff := cmp.Diff(with, without, compare, growth, shutdown); diff != "" {
+				if diff := cmp.Diff(with, without, compare, growth, shutdown, identical); diff != "" {
 					t.Errorf("- with the documented default written down, + with the key left out:\n%s", diff)
 				}
 			})
