@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"math/big"
 	"net/netip"
+	"os"
 	"reflect"
 	"regexp"
 	"slices"
@@ -48,9 +49,8 @@ func proxyStart(c *config.Config) ipc.ProxyStart {
 }
 
 // sentToProcesses returns everything that a configuration makes the keeper and its children do, in the form of their messages.
-func sentToProcesses(t *testing.T, c *config.Config) string {
+func sentToProcesses(t *testing.T, c *config.Config, control ipc.ControlStart, proxy ipc.ProxyStart) string {
 	t.Helper()
-	control, proxy := startMessages(t, c)
 	control.ConfigHash = "" // it changes with every key
 	b, err := json.Marshal([]any{
 		control, proxy, c.Proxy, c.Log, c.Cluster.BalancerKeys, c.Tracks, c.Hooks, c.Templates, c.CheckCommands, certifyConfig(c),
@@ -168,13 +168,15 @@ func loadReference(t *testing.T, text string) (*config.Config, error) {
 // Each new key in reference.toml must either reach some process by a reload, or be refused by name. No key may be
 // accepted and then have no effect.
 func TestEachKeyIsBroughtIntoEffectByAReloadOrRefusedByName(t *testing.T) {
+	t.Setenv("SSL_CERT_FILE", os.DevNull) // or else all of this host's roots are read again for each key
+	t.Setenv("SSL_CERT_DIR", t.TempDir())
 	base := config.Reference + "\n[pool.api]\n"
 	old, err := loadReference(t, base)
 	if err != nil {
 		t.Fatal(err)
 	}
-	sent := sentToProcesses(t, old)
 	control, proxy := startMessages(t, old)
+	sent := sentToProcesses(t, old, control, proxy)
 	lines, section, tried := strings.Split(base, "\n"), "", 0
 	for i, line := range lines {
 		if strings.HasPrefix(line, "[") {
@@ -221,11 +223,12 @@ func TestEachKeyIsBroughtIntoEffectByAReloadOrRefusedByName(t *testing.T) {
 				t.Fatalf("a reload does not see that %s changed from %s to %s", m[1], m[2], value)
 			}
 			live := !slices.ContainsFunc(changes, func(c config.Change) bool { return !c.Live })
-			if live && sent == sentToProcesses(t, c) {
-				t.Errorf("%s is tagged as live in internal/config, but nobody is told of it: %v", m[1], changes)
-			}
 			if live {
-				mustNotBeFixed(t, &control, &proxy, c)
+				newControl, newProxy := startMessages(t, c)
+				if sent == sentToProcesses(t, c, newControl, newProxy) {
+					t.Errorf("%s is tagged as live in internal/config, but nobody is told of it: %v", m[1], changes)
+				}
+				mustNotBeFixed(t, &control, &newControl, &proxy, &newProxy)
 			}
 			t.Log(changes, "live:", live)
 		})
@@ -237,13 +240,12 @@ func TestEachKeyIsBroughtIntoEffectByAReloadOrRefusedByName(t *testing.T) {
 }
 
 // mustNotBeFixed fails if the keeper allows a reload that control or the proxy would refuse.
-func mustNotBeFixed(t *testing.T, oldControl *ipc.ControlStart, oldProxy *ipc.ProxyStart, new *config.Config) {
+func mustNotBeFixed(t *testing.T, oldControl, control *ipc.ControlStart, oldProxy, proxy *ipc.ProxyStart) {
 	t.Helper()
-	control, proxy := startMessages(t, new)
-	if fixed := oldControl.Fixed(&control); fixed != "" {
+	if fixed := oldControl.Fixed(control); fixed != "" {
 		t.Errorf("control refuses to change its %s while it runs", fixed)
 	}
-	if fixed := oldProxy.Fixed(&proxy); fixed != "" {
+	if fixed := oldProxy.Fixed(proxy); fixed != "" {
 		t.Errorf("the proxy refuses to change its %s while it runs", fixed)
 	}
 }
@@ -336,7 +338,8 @@ func TestARenewedCertificateIsAChange(t *testing.T) {
 		t.Errorf("a renewed certificate: %v", changes)
 	}
 	control, proxy := startMessages(t, before)
-	mustNotBeFixed(t, &control, &proxy, after)
+	newControl, newProxy := startMessages(t, after)
+	mustNotBeFixed(t, &control, &newControl, &proxy, &newProxy)
 }
 
 // A loaded configuration must contain everything that the keeper itself uses.
