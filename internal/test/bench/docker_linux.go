@@ -596,7 +596,7 @@ type clientRecord struct {
 	Requests []client.Request `json:"requests"`
 }
 
-// dockerClientMain is the client in the container. It prints "ready" after the first response.
+// dockerClientMain is the client in the container. It prints a record without requests once the site serves it.
 func dockerClientMain(target string) error {
 	addr, err := netip.ParseAddrPort(target)
 	if err != nil {
@@ -612,8 +612,8 @@ func dockerClientMain(target string) error {
 	defer stop()
 	ended := make(chan error, 1)
 	go func() { ended <- load.Run(ctx) }()
-	for len(log.Requests()) == 0 {
-		time.Sleep(dockerEvery)
+	if err := awaitServed(ctx, log); err != nil {
+		return err
 	}
 	if err := json.NewEncoder(os.Stdout).Encode(clientRecord{Zero: zero}); err != nil {
 		return err
@@ -628,6 +628,17 @@ func dockerClientMain(target string) error {
 	return errors.Join(<-ended, json.NewEncoder(os.Stdout).Encode(clientRecord{zero, log.Settled(), log.Requests()}))
 }
 
+// awaitServed waits for a good response, and then until all earlier requests have ended. A request counts for the step in
+// which it ends, so the first step would otherwise be blamed for those that were lost before it.
+func awaitServed(ctx context.Context, log *client.Log) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	if !testenv.Poll(ctx, func() bool { return slices.ContainsFunc(log.Requests(), client.Request.Good) }) {
+		return fmt.Errorf("the site does not serve: %v", client.Count(log.Requests(), client.Window{To: log.Now()}).Kinds)
+	}
+	return log.AwaitSettled(ctx, log.Now())
+}
+
 // A dockerClient is the client's container, as this process controls it.
 type dockerClient struct {
 	cmd  *exec.Cmd
@@ -636,7 +647,7 @@ type dockerClient struct {
 	zero time.Time
 }
 
-// startClient starts the client in the site's network, and waits for its first response.
+// startClient starts the client in the site's network, and waits until the site serves it.
 func (d *dockerSite) startClient(ctx context.Context) (*dockerClient, error) {
 	c := exec.CommandContext(ctx, "docker", "run", "--rm", "-i", "--name", d.project+"-client", "--network", d.project+"_site",
 		"--cap-drop", "ALL", "-v", filepath.Join(d.dir, "client")+":/client:ro", "--entrypoint", "/client",
