@@ -51,7 +51,10 @@ func coreConfig(t *testing.T, file configtest.File) []any {
 }
 
 func TestEachKeyOfPoolsAndFrontendsReachesTheCore(t *testing.T) {
-	allFields := cmp.Exporter(func(reflect.Type) bool { return true })
+	allFields := cmp.Options{
+		cmp.Exporter(func(reflect.Type) bool { return true }),
+		cmp.FilterValues(reflect.DeepEqual, cmp.Ignore()), // cmp takes much longer to find that values are identical
+	}
 	reaches := map[string]bool{}
 	for _, text := range []string{configtest.Sparse, configtest.Rare, configtest.Reference} {
 		file := configtest.Parse(text)
