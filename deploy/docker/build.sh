@@ -4,9 +4,13 @@ set -eu
 cd "$(dirname "$0")"
 arch=$(docker version -f '{{.Server.Arch}}')
 echo "Compiling Tandem. The first time, that takes some minutes; Go lists each package as it gets to it."
-# These are the flags of deploy/release, so that each build reuses what the other has compiled.
-CGO_ENABLED=0 GOOS=linux GOARCH=$arch \
-	go build -v -trimpath -gcflags=all=-dwarf=false -ldflags "-s -w" -o tandem ../../cmd/tandem
+export CGO_ENABLED=0 GOOS=linux GOARCH="$arch"
+# Go reuses only what it has compiled with the same flags. Those of deploy/release are the quickest, unless the cache has
+# only what was compiled without flags, as after the README's demo.
+is_cached() { [ "$(go list "$@" -f '{{.Stale}}' encoding/json)" = false ]; }
+set -- -trimpath -gcflags=all=-dwarf=false
+if is_cached && ! is_cached "$@"; then set --; fi
+go build -v "$@" -ldflags "-s -w" -o tandem ../../cmd/tandem
 echo "Building the image."
 docker build -q -t tandem .
 

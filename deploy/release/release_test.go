@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
 )
@@ -30,7 +31,26 @@ func TestAVersionBeforeAReleaseSortsBeforeIt(t *testing.T) {
 
 func TestTheDockerLabSharesTheBuildCache(t *testing.T) {
 	script, err := os.ReadFile("../docker/build.sh")
-	if flags := strings.TrimPrefix(goSettings[0], "GOFLAGS="); !strings.Contains(string(script), flags) {
-		t.Errorf("build.sh does not compile with %s (%v)", flags, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The stand-in for go knows what $CACHED names, and ends the script at its build.
+	const standIns = `docker() { echo amd64; }
+go() {
+	case "$*" in
+	build*) echo "$*" && exit ;;
+	*-trimpath*) kind=release ;;
+	*) kind=demo ;;
+	esac
+	case $CACHED in *$kind*) echo false ;; *) echo true ;; esac
+}
+`
+	flags := strings.TrimPrefix(goSettings[0], "GOFLAGS=") + " "
+	for cached, want := range map[string]string{"": flags, "release": flags, "demo release": flags, "demo": ""} {
+		build := exec.Command("sh", "-c", standIns+string(script))
+		build.Env = append(os.Environ(), "CACHED="+cached)
+		if out, err := build.CombinedOutput(); err != nil || !strings.Contains(string(out), "build -v "+want+"-ldflags") {
+			t.Errorf("with %q in the cache, want the flags %q: %v\n%s", cached, want, err, out)
+		}
 	}
 }
