@@ -307,7 +307,7 @@ func (h *Host) clear() error {
 		return nil
 	}
 	errs := []error{h.halt()}
-	if link := h.cable.cut(); link != 0 {
+	for _, link := range h.cable.cut() {
 		errs = append(errs, h.lab.unplug(link))
 	}
 	for _, port := range h.ports {

@@ -15,6 +15,9 @@ type Quality struct {
 	Drop func(frame []byte) bool
 }
 
+// perfect reports whether all frames pass at once.
+func (q Quality) perfect() bool { return q.Delay == 0 && q.Loss == 0 && q.Rate == 0 && q.Drop == nil }
+
 // maxQueueTime is how long a frame may wait for the rate. One that would wait longer is lost.
 const maxQueueTime = 100 * time.Millisecond
 

@@ -7,13 +7,11 @@ func Impair(q lab.Quality) Fault {
 	return func(t Target) (Undo, error) {
 		seeded := q
 		seeded.Seed = t.Seed
-		t.Victim.Cable().Set(seeded)
-		return func() error { t.Victim.Cable().Set(lab.Quality{}); return nil }, nil
+		return func() error { return t.Victim.Cable().Set(lab.Quality{}) }, t.Victim.Cable().Set(seeded)
 	}
 }
 
 // HoldFrames queues all frames in the victim's lab.Cable.
 var HoldFrames Fault = func(t Target) (Undo, error) {
-	t.Victim.Cable().Hold()
-	return func() error { t.Victim.Cable().Release(); return nil }, nil
+	return t.Victim.Cable().Release, t.Victim.Cable().Hold()
 }

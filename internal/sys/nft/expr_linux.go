@@ -196,9 +196,17 @@ func ForwardTo(device int, neighbour netip.Addr) Part {
 		forward{device: deviceReg, address: addressReg, family: family})
 }
 
+// SendBy sends the frame out by an interface as it is, and ends the rule. It needs the netdev family.
+func SendBy(device int) Part {
+	const deviceReg = 1 // NFT_REG_1
+	return append(
+		Known(&expr.Immediate{Register: deviceReg, Data: binary.NativeEndian.AppendUint32(nil, uint32(device))}),
+		forward{device: deviceReg})
+}
+
 // forward is nft's fwd, which google/nftables lacks.
 type forward struct {
-	device, address uint32 // registers
+	device, address uint32 // registers; address is 0 for a frame that keeps its header
 	family          Family
 }
 
@@ -216,8 +224,10 @@ func (w forward) encode(Family) ([]byte, error) {
 	ae.Nested(unix.NFTA_EXPR_DATA, func(ae *netlink.AttributeEncoder) error {
 		ae.ByteOrder = binary.BigEndian
 		ae.Uint32(forwardDevice, w.device)
-		ae.Uint32(forwardAddress, w.address)
-		ae.Uint32(forwardFamily, uint32(w.family))
+		if w.address != 0 {
+			ae.Uint32(forwardAddress, w.address)
+			ae.Uint32(forwardFamily, uint32(w.family))
+		}
 		return nil
 	})
 	return ae.Encode()

@@ -60,7 +60,9 @@ func measureFar(ctx context.Context, l *lab.Lab, near *lab.Host, s scenario, dir
 	if err != nil {
 		return t, err
 	}
-	far.Cable().Set(*s.line)
+	if err := far.Cable().Set(*s.line); err != nil {
+		return t, err
+	}
 	f := &farTrial{scenario: s, dir: dir, host: far, zeros: make([]byte, farBody), took: make(chan time.Duration, 1)}
 	backendHost := near
 	if s.farPool {

@@ -143,7 +143,7 @@ func (p transferPath) labConfig() (c lab.Config) {
 func hostBehind(l *lab.Lab, line *lab.Quality, name string, addr netip.Prefix) (*lab.Host, error) {
 	h, err := l.Host(name, addr)
 	if err == nil && line != nil {
-		h.Cable().Set(*line)
+		err = h.Cable().Set(*line)
 	}
 	return h, err
 }

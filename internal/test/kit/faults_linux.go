@@ -3,14 +3,16 @@ package kit
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/fault"
@@ -228,18 +230,21 @@ func RepeatedStalls(longest time.Duration) Fault {
 			return func() time.Duration { return time.Duration(rng.Int64N(int64(longest))) }
 		}
 		ctx, stop := context.WithCancel(context.Background())
-		var cables sync.WaitGroup
+		var cables errgroup.Group
 		for i, lb := range append([]fault.Host{t.Victim}, fault.Peers(t)...) {
 			length, gap := draws(0), draws(1+i)
-			cables.Go(func() {
+			cables.Go(func() error {
 				for time.Sleep(gap()); ctx.Err() == nil; time.Sleep(gap()) {
-					lb.Cable().Hold()
+					err := lb.Cable().Hold()
 					time.Sleep((longest + length()) / 2)
-					lb.Cable().Release()
+					if err := errors.Join(err, lb.Cable().Release()); err != nil {
+						return err
+					}
 				}
+				return nil
 			})
 		}
-		return func() error { stop(); cables.Wait(); return nil }, nil
+		return func() error { stop(); return cables.Wait() }, nil
 	}, balancerNames...)
 }
 
