@@ -23,9 +23,9 @@ const maxFrames = 1 << 14
 //
 //	eth0 ── web1.0h   (Cable)   web1.0s ── web1.0 ── bridge
 //
-// While the cable does nothing to the frames, the kernel passes them from one end to the other. Otherwise the kernel sends them
-// through a third pair, the detour, where this process reads them. They then also wait whenever this process waits for a
-// processor, which the hosts take for a network that stalls.
+// The kernel passes the frames from one end to the other, and loses a share of them. For anything else it sends them through
+// a third pair, the detour, where this process reads them. They then also wait whenever this process waits for a processor,
+// which the hosts take for a network that stalls.
 //
 // Its methods may be called from any goroutine.
 type Cable struct {
@@ -53,7 +53,7 @@ func (h *Host) Cable() *Cable { return h.cable }
 
 // Set changes what happens to the frames that enter from now on.
 func (c *Cable) Set(q Quality) error {
-	return c.change(func() { c.lines = [2]line{newLine(q, 0), newLine(q, 1)} })
+	return c.change(func() { c.lines = [2]line{{Quality: q}, {Quality: q}} })
 }
 
 // Hold queues all frames until Release, as a hypervisor does for a guest that stands still.
@@ -81,28 +81,32 @@ func (c *Cable) change(f func()) error {
 	defer c.changing.Unlock()
 	c.mu.Lock()
 	f()
-	direct := c.held == nil && c.lines[0].perfect()
+	q, held := c.lines[0].Quality, c.held != nil
 	c.mu.Unlock()
 	if c.laid == nil {
 		return nil
 	}
-	return c.laid.route(direct)
+	return c.laid.route(q, held)
 }
 
-// route sends the frames straight to the other end, or by the detour. Each frame takes one of the two ways.
-func (w *wiring) route(direct bool) error {
+// route loses a share of the frames, and sends the others straight to the other end, or by the detour.
+func (w *wiring) route(q Quality, held bool) error {
 	next := w.detour
-	if direct {
+	if !held && !q.needsLine() {
 		w.awaitQueued()
 		next = [2]netlink.Link{w.ends[1], w.ends[0]}
 	}
 	var b nft.Batch
 	b.Flush(nft.Netdev, w.table)
 	for direction, end := range w.ends {
+		if q.Loss > 0 {
+			seed := uint32(q.Seed)<<2 + uint32(direction) + 1 // never 0
+			b.Rule(nft.Netdev, w.table, end.Attrs().Name, nft.Share(q.Loss, seed), nft.Drop)
+		}
 		b.Rule(nft.Netdev, w.table, end.Attrs().Name, nft.SendBy(next[direction].Attrs().Index))
 	}
 	if err := w.rules.Commit(&b); err != nil {
-		return fmt.Errorf("lab: cable of %s (this needs a kernel with CONFIG_NFT_FWD_NETDEV): %w", w.table, err)
+		return fmt.Errorf("lab: cable of %s (this needs a kernel with nftables' fwd, numgen and hash): %w", w.table, err)
 	}
 	return nil
 }

@@ -60,7 +60,7 @@
 //
 // Linux 5.4 or later with bridge and veth, and user namespaces unless it runs as root. Preflight finds out by trying. Drop and
 // CutLink also need nftables' bridge family (CONFIG_NF_TABLES_BRIDGE, a module in most distributions), and say so if it is
-// missing. A Cable likewise needs CONFIG_NFT_FWD_NETDEV. Preflight does not try them, since most labs do not need them.
+// missing. A Cable likewise needs fwd, numgen and hash. Preflight does not try them, since most labs do not need them.
 // BPF, real-time priority and a second uid do not exist in an ordinary user's lab.
 //
 // # Goroutines

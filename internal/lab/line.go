@@ -1,9 +1,6 @@
 package lab
 
-import (
-	"math/rand/v2"
-	"time"
-)
+import "time"
 
 // Quality is what a cable does to frames, in each direction. The zero value passes all of them at once.
 type Quality struct {
@@ -15,28 +12,23 @@ type Quality struct {
 	Drop func(frame []byte) bool
 }
 
-// perfect reports whether all frames pass at once.
-func (q Quality) perfect() bool { return q.Delay == 0 && q.Loss == 0 && q.Rate == 0 && q.Drop == nil }
+// needsLine reports whether the frames must pass a line. The kernel can only lose a share of them.
+func (q Quality) needsLine() bool { return q.Delay > 0 || q.Rate > 0 || q.Drop != nil }
 
 // maxQueueTime is how long a frame may wait for the rate. One that would wait longer is lost.
 const maxQueueTime = 100 * time.Millisecond
 
-// line is one direction of a cable. It is pure.
+// line is one direction of a cable, for the frames that Quality.Loss has left. It is pure.
 type line struct {
 	Quality
-	random    *rand.Rand
 	busyUntil time.Time // when the rate has let all frames pass
-}
-
-func newLine(q Quality, direction uint64) line {
-	return line{Quality: q, random: rand.New(rand.NewPCG(q.Seed, direction))}
 }
 
 // admit returns when a frame that enters now arrives, or false if it is lost.
 func (l *line) admit(now time.Time, frame []byte) (time.Time, bool) {
 	wait := max(l.busyUntil.Sub(now), 0)
 	switch {
-	case wait > maxQueueTime, l.Loss > 0 && l.random.Float64() < l.Loss, l.Drop != nil && l.Drop(frame):
+	case wait > maxQueueTime, l.Drop != nil && l.Drop(frame):
 		return time.Time{}, false
 	case l.Rate > 0:
 		wait += time.Duration(8*len(frame)) * time.Second / time.Duration(l.Rate)

@@ -6,7 +6,7 @@ import (
 )
 
 func TestALineKeepsItsRateAndDelay(t *testing.T) {
-	l, now := newLine(Quality{Delay: time.Second, Rate: 800_000}, 0), time.Now()
+	l, now := line{Delay: time.Second, Rate: 800_000}, time.Now()
 	frame := make([]byte, 1000) // takes 10 ms
 	for i := range time.Duration(11) {
 		due, passes := l.admit(now, frame)
@@ -16,17 +16,5 @@ func TestALineKeepsItsRateAndDelay(t *testing.T) {
 	}
 	if _, passes := l.admit(now, frame); passes {
 		t.Error("a frame beyond the queue passed, want it lost")
-	}
-}
-
-func TestALineLosesItsShare(t *testing.T) {
-	l, lost := newLine(Quality{Loss: 0.05, Seed: 1}, 0), 0
-	for range 10_000 {
-		if _, passes := l.admit(time.Time{}, nil); !passes {
-			lost++
-		}
-	}
-	if lost < 400 || lost > 600 {
-		t.Errorf("at 5 %% loss: got %d of 10000 frames lost, want about 500", lost)
 	}
 }

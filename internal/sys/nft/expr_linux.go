@@ -2,6 +2,7 @@ package nft
 
 import (
 	"encoding/binary"
+	"math"
 	"net/netip"
 
 	"github.com/google/nftables/expr"
@@ -196,12 +197,21 @@ func ForwardTo(device int, neighbour netip.Addr) Part {
 		forward{device: deviceReg, address: addressReg, family: family})
 }
 
+// Share matches a share of the packets, from 0 to 1. It hashes their serial numbers, so the same seed chooses the same ones.
+// With seed 0, the kernel draws a seed.
+func Share(share float64, seed uint32) Part {
+	const steps = 1_000_000
+	return Known(
+		&expr.Numgen{Register: reg, Modulus: math.MaxInt32, Type: unix.NFT_NG_INCREMENTAL},
+		&expr.Hash{SourceRegister: reg, DestRegister: reg, Length: 4, Modulus: steps, Seed: seed, Type: expr.HashTypeJenkins},
+		&expr.Byteorder{SourceRegister: reg, DestRegister: reg, Op: expr.ByteorderHton, Len: 4, Size: 4},
+		&expr.Cmp{Op: expr.CmpOpLt, Register: reg, Data: binary.BigEndian.AppendUint32(nil, uint32(share*steps))},
+	)
+}
+
 // SendBy sends the frame out by an interface as it is, and ends the rule. It needs the netdev family.
 func SendBy(device int) Part {
-	const deviceReg = 1 // NFT_REG_1
-	return append(
-		Known(&expr.Immediate{Register: deviceReg, Data: binary.NativeEndian.AppendUint32(nil, uint32(device))}),
-		forward{device: deviceReg})
+	return append(Known(&expr.Immediate{Register: reg, Data: binary.NativeEndian.AppendUint32(nil, uint32(device))}), forward{device: reg})
 }
 
 // forward is nft's fwd, which google/nftables lacks.
