@@ -156,6 +156,9 @@ func (c *clients) send(u *user, method string, work time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.result.addWait(took - work)
+	if took-work > usualDelay && err == nil {
+		c.site.logf("%s %s took %v on %s", method, path, took, backend)
+	}
 	if err != nil {
 		c.result.Failed++
 		c.noteFailure(method+" "+path, took, err)

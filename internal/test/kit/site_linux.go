@@ -256,18 +256,21 @@ func (s *Site) countMoves(ctx context.Context) (moves int) {
 
 // addAppLosses adds what the apps have recorded.
 func (s *Site) addAppLosses(r *Result, even bool) {
-	ran := map[string]bool{}
+	ran := map[string]string{} // the backend of each request
 	for _, m := range s.backends {
 		ids := s.runsIn(m, "")
 		for _, id := range slices.Concat(ids, s.runsIn(m, shopDir)) {
-			switch {
-			case !ran[id]:
-			case strings.HasPrefix(id, "POST-"):
+			first, again := ran[id]
+			if !again {
+				ran[id] = m.Name()
+				continue
+			}
+			s.logf("%s ran on %s and on %s", id, first, m.Name())
+			if strings.HasPrefix(id, "POST-") {
 				r.POSTsRanTwice++
-			default:
+			} else {
 				r.RanTwice++
 			}
-			ran[id] = true
 		}
 		r.Hung += strings.Count(m.Log.String(), "WORKER TIMEOUT")
 		if even && 4*len(ids)*len(s.backends) < 3*r.Requests {
