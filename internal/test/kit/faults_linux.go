@@ -161,7 +161,16 @@ func (f Frames) stall() fault.Fault {
 }
 
 // pause lets a machine stand still. Its clock goes on, like that of a guest whose clock jumps when it wakes.
-func (f Frames) pause() fault.Fault { return fault.All(fault.Freeze(), f.stall()) }
+func (f Frames) pause() fault.Fault { return fault.All(freeze, f.stall()) }
+
+// freeze stops a machine's processes. One that waits for a processor stops when it gets one, which is early enough.
+func freeze(t fault.Target) (fault.Undo, error) {
+	undo, err := fault.Freeze()(t)
+	if errors.Is(err, site.ErrStillRunning) {
+		err = nil
+	}
+	return undo, err
+}
 
 // BackendPause lets the machine of one backend stand still.
 func BackendPause(d time.Duration, frames Frames) Fault {
@@ -170,7 +179,7 @@ func BackendPause(d time.Duration, frames Frames) Fault {
 
 // AppFreeze stops the processes of one backend, while its kernel goes on.
 func AppFreeze(d time.Duration) Fault {
-	return OfBackend("app-freeze-"+d.String(), d, fault.Freeze())
+	return OfBackend("app-freeze-"+d.String(), d, freeze)
 }
 
 // Reports sends n long requests at once.
