@@ -252,6 +252,7 @@ func routineScenes() [][]scene {
 		stopApp = kit.StopApp.Varying(resets)
 	)
 	restart := func(n int, d time.Duration) kit.Fault { return kit.RestartApps(n, d).Varying(resets) }
+	exactly := func(n int, d time.Duration) kit.Fault { return kit.RestartAppsExactly(n, d).Varying(resets) }
 	return [][]scene{
 		rows("deploy-single", single, browsing, restart(1, 500*ms), restart(1, 2*s), restart(1, 3200*ms)),
 		rows("deploy", two, browsing, restart(2, 500*ms)),
@@ -259,7 +260,10 @@ func routineScenes() [][]scene {
 		waiting(30*s, rows("deploy", two, browsing, restart(2, 3*s))),
 		rows("deploy-sticky", sticky, browsing, restart(2, 500*ms), stopApp),
 		rows("deploy-backup", backup, browsing, restart(1, 500*ms), stopApp),
-		rows("deploy-beside-agents", ownUnits, browsing, restart(2, 500*ms), restart(2, 2*s)),
+		rows("deploy-beside-agents", ownUnits, browsing, restart(2, 500*ms)),
+		rows("deploy-beside-agents", ownUnits, browsing, exactly(2, 2*s)),
+		// Sticky users wait until their app has been away for 3 s, and then all move. HAProxy lets each request wait for 2 s.
+		waiting(60*s, rows("deploy-beside-agents", ownUnits, browsing, exactly(2, 3500*ms).Costing(kit.Losses{Moved: 20}))),
 		rows("deploy-agents", agents, browsing, kit.RestartApps(2, 500*ms)),
 		rows("deploy-agent", agent, browsing, kit.RestartApps(1, 500*ms)),
 		rows("routine", two, visitors, kit.RebootBalancers(45*s)),

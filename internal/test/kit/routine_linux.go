@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"syscall"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/fault"
 	"github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // This file has what administrators, timers and playbooks do to a site, without any command of Tandem's.
@@ -40,18 +42,67 @@ func stop(ctx context.Context, p *lab.Process) error {
 // RestartApps restarts the first n apps, each as soon as the one before answers again. Each is away for d, and for as long
 // as it needs to start.
 func RestartApps(n int, d time.Duration) Fault {
+	return restartEach(n, d, func(ctx context.Context, s *Site, m *site.Machine, _ netip.AddrPort) error {
+		return errors.Join(stop(ctx, s.apps[m]), sleep(ctx, d), s.startApp(m))
+	})
+}
+
+// RestartAppsExactly is RestartApps for a scene whose outcome turns on how long an app is away. Each port is closed for d,
+// however long gunicorn takes to end and to load. No agent may run the apps.
+func RestartAppsExactly(n int, d time.Duration) Fault {
+	return restartEach(n, d, func(ctx context.Context, s *Site, m *site.Machine, app netip.AddrPort) error {
+		ctx, cancel := context.WithTimeout(ctx, testenv.Patience)
+		defer cancel()
+		old := s.apps[m]
+		gate, err := s.loadApp(ctx, m)
+		if err != nil {
+			return err
+		}
+		defer gate.Close()
+		if err := old.Signal(syscall.SIGTERM); err != nil {
+			return err
+		}
+		testenv.Poll(ctx, func() bool { // if ctx ends, sleep says so
+			conn, err := s.client.Dial(ctx, "tcp", app)
+			if err == nil {
+				conn.Close()
+			}
+			return errors.Is(err, syscall.ECONNREFUSED)
+		})
+		return sleep(ctx, d)
+	})
+}
+
+func restartEach(n int, d time.Duration, restart func(context.Context, *Site, *site.Machine, netip.AddrPort) error) Fault {
 	return routine(fmt.Sprintf("restart-%dx%v", n, d), func(ctx context.Context, s *Site) error {
 		for i, m := range s.backends[:n] {
-			err := errors.Join(stop(ctx, s.apps[m]), sleep(ctx, d), s.startApp(m))
-			if err != nil {
+			app := netip.AddrPortFrom(onSegment(21+i), appPort)
+			if err := restart(ctx, s, m, app); err != nil {
 				return err
 			}
-			if err := s.awaitAnswer(ctx, onSegment(21+i), appPort); err != nil {
+			if err := s.awaitAnswer(ctx, app.Addr(), app.Port()); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
+}
+
+// loadApp starts another gunicorn, and returns when it has loaded. It opens its port once the gate is closed.
+func (s *Site) loadApp(ctx context.Context, m *site.Machine) (gate *os.File, err error) {
+	path := s.path(m, gateFile)
+	if err := syscall.Mkfifo(path, 0o600); err != nil {
+		return nil, err
+	}
+	defer os.Remove(path)
+	if err := s.startApp(m); err != nil {
+		return nil, err
+	}
+	testenv.Poll(ctx, func() bool {
+		gate, err = os.OpenFile(path, os.O_WRONLY|syscall.O_NONBLOCK, 0) // it fails while the pipe has no reader
+		return err == nil
+	})
+	return gate, err
 }
 
 // StopApp stops the first app for good.

@@ -33,7 +33,13 @@ const (
 	runsFile   = "runs"
 	unwellFile = "unwell" // while it exists, gunicorn's /healthz fails
 	brokenFile = "broken" // while it exists, all else fails
+	gateFile   = "gate"   // if this pipe exists, gunicorn reads it to its end before it opens its port
 
+	gunicornConf = `import os
+def on_starting(server):
+    if os.path.exists("gate"):
+        open("gate").read()
+`
 	wsgiApp = `import os, socket, time
 runs = open("runs", "ab", 0)
 def application(env, respond):
@@ -100,7 +106,7 @@ func (s Setup) serverFiles() map[string]string {
 	gunicorn := fmt.Sprintf("exec gunicorn app --log-level error --bind :%d --backlog %d --worker-tmp-dir /run", appPort, cmp.Or(s.Backlog, 2048))
 	switch s.Server {
 	case Gunicorn:
-		return map[string]string{"app.py": wsgiApp, "run": fmt.Sprint(gunicorn, " --workers ", s.Workers)}
+		return map[string]string{"app.py": wsgiApp, "gunicorn.conf.py": gunicornConf, "run": fmt.Sprint(gunicorn, " --workers ", s.Workers)}
 	case GunicornThreads:
 		return map[string]string{"app.py": wsgiApp, "run": fmt.Sprint(gunicorn, " --threads ", s.Workers)}
 	case Prefork:
