@@ -103,7 +103,7 @@ func (t *take) play(ctx context.Context, contenders []contender, logs string) er
 func (t *take) worse() []string {
 	peer := t.results[1].Losses
 	if !t.mayFail {
-		peer.Failed = 0
+		peer.Failed = t.results[0].Unread
 	}
 	worse := append(t.results[0].Beyond(peer, t.cost, t.noise), t.results[0].Status.Lacks(t.readings)...)
 	worse = append(worse, t.slower()...)
@@ -145,6 +145,7 @@ func (t *take) slower() []string {
 
 func (t *take) verdict() string {
 	tandem, peer := t.results[0].Losses, t.results[1].Losses
+	peer.Failed = max(peer.Failed, t.results[0].Unread)
 	extraWait := t.results[0].Waited - t.results[0].WaitLimit(t.results[1])
 	switch {
 	case t.err != nil:

@@ -23,11 +23,19 @@ func TestVerdictsOfAScene(t *testing.T) {
 		"within":                {Status: showsOutage, Waited: 16 * time.Second},
 		"WORSE: outbound":       {Status: showsOutage, Outbound: kit.Passage{Gap: 2 * time.Second}},
 		"WORSE: forwarded port": {Status: showsOutage, Forwarded: kit.Passage{Cut: 1}},
+		"WORSE: failed":         {Status: showsOutage, Failed: 3, Unread: 2},
 		"WORSE: readings":       {},
 	} {
 		if got := (&take{scene: s, results: []kit.Result{r, {}}}).verdict(); !strings.HasPrefix(got, want) {
 			t.Errorf("%+v: got %q, want %q", r, got, want)
 		}
+	}
+}
+
+func TestAPOSTThatAnEndingAppHasNotReadMayFail(t *testing.T) {
+	restart := &take{results: []kit.Result{{Failed: 9, Unread: 9}, {}}}
+	if got := restart.worse(); len(got) > 0 {
+		t.Errorf("got %q, want nothing worse", got)
 	}
 }
 

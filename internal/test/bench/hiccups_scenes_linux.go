@@ -18,7 +18,8 @@ type scene struct {
 	knownWait, chanceWait time.Duration
 	// byTimeliness judges the scene by its requests that are served in time, and not by its waits.
 	byTimeliness bool
-	// mayFail says that requests must fail with any balancer. In the other scenes none may fail with Tandem.
+	// mayFail says that requests must fail with any balancer. In the other scenes none may fail with Tandem,
+	// except for kit.Result.Unread.
 	mayFail bool
 }
 
@@ -242,17 +243,13 @@ func routineScenes() [][]scene {
 		browsing = kit.Load{Rate: 20, Posts: 0.2}
 		visitors = kit.Load{Rate: 10, Fresh: true, Patience: 6 * s}
 
-		// A stopping gunicorn resets the connections that reach it in its last 100 to 200 ms.
-		resets = kit.Losses{Failed: 4}
 		// The request that is under way when a balancer has nobody to hand over to.
 		underWay = kit.Losses{Failed: 1}
 		// On the other site only keepalived restarts, and HAProxy keeps its WebSocket.
 		wholeRestart = kit.Losses{Cut: 1, VIPMoves: 1}
 
-		stopApp = kit.StopApp.Varying(resets)
+		restart, stopApp = kit.RestartApps, kit.StopApp
 	)
-	restart := func(n int, d time.Duration) kit.Fault { return kit.RestartApps(n, d).Varying(resets) }
-	exactly := func(n int, d time.Duration) kit.Fault { return kit.RestartAppsExactly(n, d).Varying(resets) }
 	return [][]scene{
 		rows("deploy-single", single, browsing, restart(1, 500*ms), restart(1, 2*s), restart(1, 3200*ms)),
 		rows("deploy", two, browsing, restart(2, 500*ms)),
@@ -260,12 +257,11 @@ func routineScenes() [][]scene {
 		waiting(30*s, rows("deploy", two, browsing, restart(2, 3*s))),
 		rows("deploy-sticky", sticky, browsing, restart(2, 500*ms), stopApp),
 		rows("deploy-backup", backup, browsing, restart(1, 500*ms), stopApp),
-		rows("deploy-beside-agents", ownUnits, browsing, restart(2, 500*ms)),
-		rows("deploy-beside-agents", ownUnits, browsing, exactly(2, 2*s)),
+		rows("deploy-beside-agents", ownUnits, browsing, restart(2, 500*ms), restart(2, 2*s)),
 		// Sticky users wait until their app has been away for 3 s, and then all move. HAProxy lets each request wait for 2 s.
-		waiting(60*s, rows("deploy-beside-agents", ownUnits, browsing, exactly(2, 3500*ms).Costing(kit.Losses{Moved: 20}))),
-		rows("deploy-agents", agents, browsing, kit.RestartApps(2, 500*ms)),
-		rows("deploy-agent", agent, browsing, kit.RestartApps(1, 500*ms)),
+		waiting(60*s, rows("deploy-beside-agents", ownUnits, browsing, restart(2, 3500*ms).Costing(kit.Losses{Moved: 20}))),
+		rows("deploy-agents", agents, browsing, restart(2, 500*ms)),
+		rows("deploy-agent", agent, browsing, restart(1, 500*ms)),
 		rows("routine", two, visitors, kit.RebootBalancers(45*s)),
 		failing(rows("routine", draining, visitors,
 			kit.RestartBalancers(0).Costing(wholeRestart).Varying(underWay), kit.RestartBalancers(5*s).Costing(wholeRestart).Varying(underWay))),

@@ -100,8 +100,9 @@ type clients struct {
 	// which site has one.
 	ordering sync.RWMutex
 
-	mu     sync.Mutex
-	result Result
+	mu          sync.Mutex
+	result      Result
+	failedPOSTs []span
 }
 
 // startClients lets each user make a first request, and then sends the load until sending ends.
@@ -161,6 +162,9 @@ func (c *clients) send(u *user, method string, work time.Duration) {
 	}
 	if err != nil {
 		c.result.Failed++
+		if method == "POST" {
+			c.failedPOSTs = append(c.failedPOSTs, span{began, began.Add(took)})
+		}
 		c.noteFailure(method+" "+path, took, err)
 		return
 	}
@@ -188,6 +192,7 @@ func (c *clients) wait() Result {
 	for _, u := range c.users {
 		u.http.CloseIdleConnections()
 	}
+	c.result.Unread = countOverlapping(c.failedPOSTs, c.site.closings)
 	return c.result
 }
 

@@ -2,6 +2,7 @@ package kit
 
 import (
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -55,11 +56,28 @@ type Result struct {
 	InTime       int           // requests that were served within inTime
 	Status       Verdict
 
+	// Unread counts the failed POSTs that were under way while an ending app still had its port open. The app resets those that it
+	// has not read, and no balancer may repeat them.
+	Unread int
+
 	Outbound, Forwarded Passage // with Setup.Inside: of the client inside, and of the one whose port is forwarded
 
 	FirstFailure string // of a request; "": none has failed
 
 	ARPAtStart, ARP int // the most ARP and NDP frames of a balancer's host in a second, before and under the load
+}
+
+// A span is a period of time.
+type span struct{ from, to time.Time }
+
+// countOverlapping returns how many of the spans overlap one of the others.
+func countOverlapping(spans, others []span) (n int) {
+	for _, s := range spans {
+		if slices.ContainsFunc(others, func(o span) bool { return s.from.Before(o.to) && o.from.Before(s.to) }) {
+			n++
+		}
+	}
+	return n
 }
 
 // A Passage is what a Crosser has suffered.

@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestEachLossIsJudged(t *testing.T) {
@@ -19,5 +20,13 @@ func TestEachLossIsJudged(t *testing.T) {
 		if got := one.Beyond(Losses{}, one); len(got) != one.POSTsRanTwice {
 			t.Errorf("%+v with that allowance: got %q, want only a POST that ran twice", one, got)
 		}
+	}
+}
+
+func TestOnlySpansThatOverlapAreCounted(t *testing.T) {
+	seconds := func(from, to int64) span { return span{time.Unix(from, 0), time.Unix(to, 0)} }
+	before, into, between, across := seconds(0, 1), seconds(1, 3), seconds(5, 6), seconds(3, 9)
+	if got := countOverlapping([]span{before, into, between, across}, []span{seconds(2, 4), seconds(7, 8)}); got != 2 {
+		t.Errorf("got %d, want 2", got)
 	}
 }

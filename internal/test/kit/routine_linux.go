@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -39,48 +40,41 @@ func stop(ctx context.Context, p *lab.Process) error {
 	}
 }
 
-// RestartApps restarts the first n apps, each as soon as the one before answers again. Each is away for d, and for as long
-// as it needs to start.
+// closePort tells an app to end, and returns when its port is closed. Until then, the kernel accepts connections that gunicorn
+// will not read. That takes 100 to 200 ms, and far longer on a busy machine.
+func (s *Site) closePort(ctx context.Context, m *site.Machine, app *lab.Process) error {
+	ctx, cancel := context.WithTimeout(ctx, testenv.Patience)
+	defer cancel()
+	closing := span{from: time.Now()}
+	if err := app.Signal(syscall.SIGTERM); err != nil {
+		return err
+	}
+	port := netip.AddrPortFrom(onSegment(21+slices.Index(s.backends, m)), appPort)
+	closed := testenv.Poll(ctx, func() bool {
+		conn, err := s.client.Dial(ctx, "tcp", port)
+		if err == nil {
+			conn.Close()
+		}
+		return errors.Is(err, syscall.ECONNREFUSED)
+	})
+	if !closed {
+		return fmt.Errorf("%v is still open: %w", port, ctx.Err())
+	}
+	closing.to = time.Now()
+	s.closings = append(s.closings, closing)
+	s.logf("%s has closed its port after %v", m.Name(), closing.to.Sub(closing.from))
+	return nil
+}
+
+// RestartApps restarts the first n apps, each as soon as the one before answers again. Each port is closed for d. An app that
+// its agent runs is also away for as long as it needs to start.
 func RestartApps(n int, d time.Duration) Fault {
-	return restartEach(n, d, func(ctx context.Context, s *Site, m *site.Machine, _ netip.AddrPort) error {
-		return errors.Join(stop(ctx, s.apps[m]), sleep(ctx, d), s.startApp(m))
-	})
-}
-
-// RestartAppsExactly is RestartApps for a scene whose outcome turns on how long an app is away. Each port is closed for d,
-// however long gunicorn takes to end and to load. No agent may run the apps.
-func RestartAppsExactly(n int, d time.Duration) Fault {
-	return restartEach(n, d, func(ctx context.Context, s *Site, m *site.Machine, app netip.AddrPort) error {
-		ctx, cancel := context.WithTimeout(ctx, testenv.Patience)
-		defer cancel()
-		old := s.apps[m]
-		gate, err := s.loadApp(ctx, m)
-		if err != nil {
-			return err
-		}
-		defer gate.Close()
-		if err := old.Signal(syscall.SIGTERM); err != nil {
-			return err
-		}
-		testenv.Poll(ctx, func() bool { // if ctx ends, sleep says so
-			conn, err := s.client.Dial(ctx, "tcp", app)
-			if err == nil {
-				conn.Close()
-			}
-			return errors.Is(err, syscall.ECONNREFUSED)
-		})
-		return sleep(ctx, d)
-	})
-}
-
-func restartEach(n int, d time.Duration, restart func(context.Context, *Site, *site.Machine, netip.AddrPort) error) Fault {
 	return routine(fmt.Sprintf("restart-%dx%v", n, d), func(ctx context.Context, s *Site) error {
 		for i, m := range s.backends[:n] {
-			app := netip.AddrPortFrom(onSegment(21+i), appPort)
-			if err := restart(ctx, s, m, app); err != nil {
+			if err := s.restartApp(ctx, m, d); err != nil {
 				return err
 			}
-			if err := s.awaitAnswer(ctx, app.Addr(), app.Port()); err != nil {
+			if err := s.awaitAnswer(ctx, onSegment(21+i), appPort); err != nil {
 				return err
 			}
 		}
@@ -88,8 +82,24 @@ func restartEach(n int, d time.Duration, restart func(context.Context, *Site, *s
 	})
 }
 
+// restartApp lets the next gunicorn load beforehand if it can. Loading takes seconds on a busy machine, and what a balancer does
+// depends on how long the port is closed.
+func (s *Site) restartApp(ctx context.Context, m *site.Machine, d time.Duration) error {
+	old := s.apps[m]
+	if s.Setup.Agents && !s.Setup.OwnUnit {
+		return errors.Join(stop(ctx, old), sleep(ctx, d), s.startApp(m))
+	}
+	gate, err := s.loadApp(ctx, m)
+	if err != nil {
+		return err
+	}
+	return errors.Join(s.closePort(ctx, m, old), sleep(ctx, d), gate.Close())
+}
+
 // loadApp starts another gunicorn, and returns when it has loaded. It opens its port once the gate is closed.
 func (s *Site) loadApp(ctx context.Context, m *site.Machine) (gate *os.File, err error) {
+	ctx, cancel := context.WithTimeout(ctx, testenv.Patience)
+	defer cancel()
 	path := s.path(m, gateFile)
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
 		return nil, err
@@ -107,7 +117,7 @@ func (s *Site) loadApp(ctx context.Context, m *site.Machine) (gate *os.File, err
 
 // StopApp stops the first app for good.
 var StopApp = routine("stop-app", func(ctx context.Context, s *Site) error {
-	return errors.Join(stop(ctx, s.apps[s.backends[0]]), sleep(ctx, 6*time.Second))
+	return errors.Join(s.closePort(ctx, s.backends[0], s.apps[s.backends[0]]), sleep(ctx, 6*time.Second))
 })
 
 // inTurn does something to the active balancer, and after a gap to the other one, without waiting for the first.

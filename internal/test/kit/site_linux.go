@@ -43,6 +43,7 @@ type Site struct {
 	gateway             *site.Machine                  // nil: there is none
 	arp                 []*lab.ARPCounter              // by balancer
 	apps                map[*site.Machine]*lab.Process // the server, or the agent that runs it
+	closings            []span                         // in which an app was ending, and its port was still open
 
 	mu      sync.Mutex                     // guards holders
 	holders map[*site.Machine]*lab.Process // of the VIP: keepalived, or Tandem's keeper
