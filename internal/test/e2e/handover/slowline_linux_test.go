@@ -68,7 +68,7 @@ certificates = [%q]
 	s.UntilTested(active)
 	s.UntilServedBy("web3")
 
-	s.Client.Cable().Set(lab.Quality{Delay: 50 * time.Millisecond, Rate: 50e6})
+	s.Must(s.Client.Cable().Set(lab.Quality{Delay: 50 * time.Millisecond, Rate: 50e6}))
 	var got download
 	if client == "grpc" {
 		got = downloadByGRPC(s)
@@ -86,7 +86,7 @@ certificates = [%q]
 		})
 	}
 	untilItHas(slowLineSize - slowLineRest)
-	s.Client.Cable().Set(lab.Quality{Delay: 50 * time.Millisecond, Rate: 1e6})
+	s.Must(s.Client.Cable().Set(lab.Quality{Delay: 50 * time.Millisecond, Rate: 1e6}))
 	close(rest)
 	if event == "handover" {
 		s.Move(active)
