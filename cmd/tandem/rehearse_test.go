@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // systemd must be able to read the units, and they must be removed afterwards.
@@ -37,13 +39,17 @@ func TestARehearsalIsRepeatedBySystemd(t *testing.T) {
 	if err != nil || strings.Contains(string(timer), "Persistent=") { // it would make up for a missed rehearsal at the next start, even at night
 		t.Errorf("the timer is\n%s%v", timer, err)
 	}
-	if analyze, err := exec.LookPath("systemd-analyze"); err == nil {
+	t.Run("systemd reads each calendar", func(t *testing.T) {
+		analyze, err := exec.LookPath("systemd-analyze")
+		if err != nil {
+			testenv.Missing(t, "systemd-analyze: apt-get install systemd")
+		}
 		for _, when := range calendar {
 			if out, err := exec.Command(analyze, "calendar", when).CombinedOutput(); err != nil {
 				t.Errorf("%s: %s", when, out)
 			}
 		}
-	}
+	})
 	if shown := run(exitUsage, "--every", "month"); !strings.Contains(shown, "30d") {
 		t.Errorf("it says %q, and no length that is known", shown)
 	}

@@ -9,14 +9,18 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func TestATouchTellsWhetherSomebodyListens(t *testing.T) {
-	for _, host := range []string{"127.0.0.1", "::1", "::ffff:127.0.0.1"} {
+	for _, host := range []string{"127.0.0.1", "::ffff:127.0.0.1", "::1"} {
+		if host == "::1" {
+			testenv.NeedIPv6(t)
+		}
 		l, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
 		if err != nil {
-			t.Logf("this host has no socket at %s: %v", host, err)
-			continue
+			t.Fatal(err)
 		}
 		addr := netip.AddrPortFrom(netip.MustParseAddr(host), l.Addr().(*net.TCPAddr).AddrPort().Port())
 		if err := connectOnly(t.Context(), addr); err != nil {

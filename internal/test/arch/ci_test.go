@@ -144,6 +144,24 @@ func TestTheGuideNamesStepsForEachFolder(t *testing.T) {
 	}
 }
 
+// A step that names several tags would not notice that one of them selects nothing.
+func TestEachTagOfTheLabIsInUse(t *testing.T) {
+	files, _ := filepath.Glob(filepath.Join(root, "internal/test/e2e/*/*_test.go"))
+	var sources strings.Builder
+	for _, file := range files {
+		sources.WriteString(read(t, strings.TrimPrefix(file, root)))
+	}
+	tags := regexp.MustCompile(`\w+ +Tag = "(\w+)"`).FindAllStringSubmatch(read(t, "internal/test/kit/rig/tags_linux.go"), -1)
+	if len(tags) == 0 {
+		t.Fatal("the rig has no tags")
+	}
+	for _, tag := range tags {
+		if !regexp.MustCompile(`rig\.Tagged\(.*rig\.` + tag[1] + `\b`).MatchString(sources.String()) {
+			t.Errorf("no test has the tag %s", tag[1])
+		}
+	}
+}
+
 // The step release judges times, for which a shared runner is too busy.
 func TestTheWorkflowRunsEachStepOfBothTiers(t *testing.T) {
 	sorted := func(steps string) []string { return slices.Sorted(strings.FieldsSeq(steps)) }

@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func TestTheLabTouchesOnlyWhatIsItsOwn(t *testing.T) {
 	t.Parallel()
-	watchScripts(t)
+	testenv.Watch(t, "../../../deploy", "testdata")
 	// In a copy of the scripts, a stand-in for Compose prints the project that it would work on.
 	const prepare = `PATH="$PWD/testdata/standins:$PATH"; cp -r ../../../deploy/docker/*.sh ../../../deploy/docker/lab "$1"
 cd "$1"; unset COMPOSE_PROJECT_NAME; set -a

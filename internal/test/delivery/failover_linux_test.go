@@ -96,7 +96,7 @@ func TestTheFailoverScriptUndoesItsFaultAndPrintsItsTableWhateverHappens(t *test
 // failOverStandIns runs the script with the programs of testdata/standins, in a process group of its own, as a terminal does.
 func failOverStandIns(t *testing.T, quirks, steps string) (out, calls string, code int) {
 	t.Helper()
-	watchScripts(t)
+	testenv.Watch(t, "../../../deploy", "testdata")
 	ctx, cancel := context.WithTimeout(t.Context(), testenv.Patience)
 	defer cancel()
 	// A shell cannot trap a signal that is ignored at its start, as SIGINT is in a background job.

@@ -3,10 +3,8 @@ package delivery
 import (
 	"flag"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -45,16 +43,6 @@ func testMain(m *testing.M) int {
 		removeBare()
 	}()
 	return m.Run()
-}
-
-// watchScripts reads the folders of the scripts and of their stand-ins, so that go test notices a change there.
-func watchScripts(t *testing.T) {
-	t.Helper()
-	for _, dir := range []string{"../../../deploy", "testdata"} {
-		if err := filepath.WalkDir(dir, func(_ string, _ fs.DirEntry, err error) error { return err }); err != nil {
-			t.Fatal(err)
-		}
-	}
 }
 
 // command runs a program and returns its output. The error contains what the program wrote to stderr.

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"flag"
 	"os"
 	"testing"
 
@@ -9,6 +10,7 @@ import (
 
 // TestMain says once for all areas what a quick run leaves out.
 func TestMain(m *testing.M) {
+	flag.Parse()
 	if testenv.CurrentTier() == testenv.Quick {
 		testenv.Announce("e2e: a quick run has only the smoke tests of the lab. This runs all tests: TANDEM_TEST_REQUIRE=all go test -p 1 -timeout 1h ./...")
 	}

@@ -62,6 +62,11 @@ func (u *user) speaksSQL() bool {
 	return u.site.Setup.Server == PostgreSQL && (port == sitePort || port == appPort)
 }
 
+// A statusError is a response with another status than 200.
+type statusError int
+
+func (e statusError) Error() string { return fmt.Sprint(int(e), " ", http.StatusText(int(e))) }
+
 // request returns the name of the backend that has answered.
 func (u *user) request(ctx context.Context, method, path string) (string, error) {
 	if u.speaksSQL() {
@@ -82,7 +87,7 @@ func (u *user) request(ctx context.Context, method, path string) (string, error)
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	if resp.StatusCode != http.StatusOK {
-		return "", errors.New(resp.Status)
+		return "", statusError(resp.StatusCode)
 	}
 	return string(body), err
 }
@@ -102,7 +107,7 @@ type clients struct {
 
 	mu          sync.Mutex
 	result      Result
-	failedPOSTs []span
+	failedPOSTs []span // with a 502
 }
 
 // startClients lets each user make a first request, and then sends the load until sending ends.
@@ -162,7 +167,7 @@ func (c *clients) send(u *user, method string, work time.Duration) {
 	}
 	if err != nil {
 		c.result.Failed++
-		if method == "POST" {
+		if method == "POST" && errors.Is(err, statusError(http.StatusBadGateway)) {
 			c.failedPOSTs = append(c.failedPOSTs, span{began, began.Add(took)})
 		}
 		c.noteFailure(method+" "+path, took, err)

@@ -56,8 +56,8 @@ type Result struct {
 	InTime       int           // requests that were served within inTime
 	Status       Verdict
 
-	// Unread counts the failed POSTs that were under way while an ending app still had its port open. The app resets those that it
-	// has not read, and no balancer may repeat them.
+	// Unread counts the POSTs that got a 502, and were under way while an ending app still had its port open.
+	// The app resets those that it has not read, and no balancer may repeat them.
 	Unread int
 
 	Outbound, Forwarded Passage // with Setup.Inside: of the client inside, and of the one whose port is forwarded

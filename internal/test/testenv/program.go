@@ -3,8 +3,10 @@ package testenv
 import (
 	"flag"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 )
@@ -30,6 +32,16 @@ func StartsTandem(t T) {
 	}
 	if err := statSources(); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// Watch is for tests whose programs read files in these folders. It lists them, so that go test notices a change there.
+func Watch(t T, dirs ...string) {
+	t.Helper()
+	for _, dir := range dirs {
+		if err := filepath.WalkDir(dir, func(_ string, _ fs.DirEntry, err error) error { return err }); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

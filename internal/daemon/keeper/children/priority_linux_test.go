@@ -15,8 +15,9 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // policy is the scheduling class and priority of a thread.
@@ -31,23 +32,20 @@ func policy(t *testing.T, id int) [2]uint32 {
 
 // If one thread had a higher priority, it would wait for others that then cannot run.
 func TestAllThreadsOfTheKeeperComeFirstAndItsChildrenDoNot(t *testing.T) {
+	testenv.NeedCapability(t, unix.CAP_SYS_NICE, "SYS_NICE")
 	usual := policy(t, 0)
 	t.Cleanup(func() {
 		eachThread(func(id int) error { return unix.SchedSetAttr(id, usualPriority(), 0) })
 	})
 	if err := RaisePriority(); err != nil {
-		if hasCap(unix.CAP_SYS_NICE) {
-			t.Fatal(err)
-		}
-		t.Logf("no right to it: %v", err)
-	} else {
-		eachThread(func(id int) error {
-			if got := policy(t, id); got != [2]uint32{unix.SCHED_RR, 1} {
-				t.Errorf("thread %d has policy and priority %v, want SCHED_RR and 1", id, got)
-			}
-			return nil
-		})
+		t.Fatal(err)
 	}
+	eachThread(func(id int) error {
+		if got := policy(t, id); got != [2]uint32{unix.SCHED_RR, 1} {
+			t.Errorf("thread %d has policy and priority %v, want SCHED_RR and 1", id, got)
+		}
+		return nil
+	})
 	percent := debug.SetGCPercent(100)
 	debug.SetGCPercent(percent)
 	cmd := exec.Command("/bin/sleep", "60")
@@ -65,8 +63,17 @@ func TestAllThreadsOfTheKeeperComeFirstAndItsChildrenDoNot(t *testing.T) {
 	}
 }
 
-// A filter refuses the call here, as a container without a real-time budget does.
 func TestWithoutRealTimePriorityTheKeeperStaysLevelWithItsProxy(t *testing.T) {
+	raiseInVain(t)
+}
+
+func TestARefusedPriorityIsNotBlamedOnACapabilityThatIsGranted(t *testing.T) {
+	testenv.NeedCapability(t, unix.CAP_SYS_NICE, "SYS_NICE")
+	raiseInVain(t)
+}
+
+// raiseInVain has a filter refuse the call, as a container without a real-time budget does.
+func raiseInVain(t *testing.T) {
 	refuse := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the call
 		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: unix.SYS_SCHED_SETATTR, Jf: 1},
@@ -105,6 +112,7 @@ func init() {
 
 // The comment of Wait describes the fault. It needs entries of the child's threads in /proc, as top and systemd make them.
 func TestTheEndOfAChildKeepsNoProcessorBusy(t *testing.T) {
+	testenv.NeedCapability(t, unix.CAP_SYS_NICE, "SYS_NICE")
 	var all, one unix.CPUSet
 	unix.SchedGetaffinity(0, &all)
 	for i := 0; one.Count() == 0; i++ {
@@ -117,7 +125,7 @@ func TestTheEndOfAChildKeepsNoProcessorBusy(t *testing.T) {
 		eachThread(func(id int) error { return unix.SchedSetaffinity(id, &all) })
 	})
 	if err := RaisePriority(); err != nil {
-		t.Logf("no right to real-time priority: %v", err)
+		t.Fatal(err)
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // see CollectAlone
 	// As on a busy machine, no other processor can take the child's last thread over.

@@ -62,6 +62,7 @@ func TestAFrontendListensOnTheFamiliesItNames(t *testing.T) {
 		}
 		Close(files)
 	}
+	testenv.NeedIPv6(t) // without it, only half of the cases have run
 }
 
 func TestAnAddressThatIsNotHereCanBeListenedOn(t *testing.T) {

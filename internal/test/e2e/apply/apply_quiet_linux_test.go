@@ -61,6 +61,7 @@ const (
 )
 
 func TestApplyChangesStatusAllowAndTheStatsSocketByAReload(t *testing.T) {
+	rig.Tagged(t, rig.Short)
 	p := rig.NewApplyPair(rig.NewSite(t))
 	p.Ready()
 	for _, step := range []struct {

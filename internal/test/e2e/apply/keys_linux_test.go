@@ -106,6 +106,7 @@ func TestKeysOnlyGoForwardWhileTheBalancerKeyIsReplaced(t *testing.T) {
 }
 
 func TestARebuiltBalancerCatchesUpWithTheVersionAndTheKeys(t *testing.T) {
+	rig.Tagged(t, rig.Short)
 	p := newGossipingPair(t)
 	p.Signal("lb2", syscall.SIGTERM)
 	if err := p.Ended("lb2"); err != nil {

@@ -147,6 +147,7 @@ func TestTranslationFollowsThePoolAndCounts(t *testing.T) {
 
 // The backends are on a network of their own, where the group has a second VIP.
 func TestTranslationToABackNetwork(t *testing.T) {
+	rig.Tagged(t, rig.Short)
 	t.Parallel()
 	for source, want := range map[string]string{"vip": "10.1.0.1", "10.1.0.1": "10.1.0.1", "client": "192.168.42.100"} {
 		t.Run(source, func(t *testing.T) {

@@ -36,6 +36,7 @@ import (
 // web1 and web2 serve [echo] on the ports 3000, 5432 and 15432. All hosts share one folder, which stands for /etc/tandem and the like.
 func TestTheExamplesOfTheManual(t *testing.T) {
 	t.Parallel()
+	testenv.Watch(t, "../../../../deploy")
 	for name, text := range manualSessions(t, func(doctest.Block) {}) {
 		t.Run(name, func(t *testing.T) {
 			if strings.Contains(text, "# tier: short\n") {

@@ -51,6 +51,7 @@ func newDockerPair(s *rig.Site) *dockerPair {
 	}
 	source, err := filepath.Abs("../../../../deploy/docker")
 	s.Must(err)
+	testenv.Watch(s.T, source)
 	for _, lb := range rig.Balancers {
 		s.Must(os.MkdirAll(filepath.Join(p.dir, lb, "deploy/docker"), 0o755))
 		p.do(lb, fmt.Sprintf("cp %[1]q/pair.yaml compose.yaml; cp %[1]q/Dockerfile deploy/docker", source))

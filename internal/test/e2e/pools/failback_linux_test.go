@@ -17,6 +17,7 @@ import (
 
 // Both balancers stay with one backup after the first server has returned, until failback = "all" ends its sessions.
 func TestFailback(t *testing.T) {
+	rig.Tagged(t, rig.Short)
 	for _, mode := range []string{"tcp", "nat"} {
 		t.Run(mode, func(t *testing.T) {
 			s := rig.NewSite(t)
@@ -317,6 +318,7 @@ func TestAStoppingServerFinishesItsSessions(t *testing.T) {
 
 // With default settings, a silent server loses its sessions to the backup, since it may still take writes.
 func TestASilentServerLosesItsSessionsByDefault(t *testing.T) {
+	rig.Tagged(t, rig.Short)
 	for _, mode := range []string{"tcp", "nat"} {
 		t.Run(mode, func(t *testing.T) {
 			s := rig.NewSite(t)

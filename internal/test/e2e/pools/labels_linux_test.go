@@ -175,6 +175,7 @@ const (
 )
 
 func TestTraefiksLabelsAreEnoughOnBothBalancers(t *testing.T) {
+	rig.Tagged(t, rig.Short)
 	s := rig.NewSite(t)
 	dir := s.Authority()
 	gossip := s.Keyed("", "")

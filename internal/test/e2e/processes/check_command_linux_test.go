@@ -12,6 +12,7 @@ import (
 )
 
 func TestACommandChecksBackends(t *testing.T) {
+	rig.Tagged(t, rig.Short)
 	s := rig.NewSite(t)
 	dir := rig.OpenDir(t)
 	in := func(name string) string { return filepath.Join(dir, name) }

@@ -100,8 +100,11 @@ func TestTheHookOfEachCloudMovesItsFloatingAddress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, kind := range cloudKinds {
+	for i, kind := range cloudKinds {
 		t.Run(kind.name, func(t *testing.T) {
+			if i == 0 {
+				rig.Tagged(t, rig.Short)
+			}
 			if _, err := exec.LookPath(kind.tool); err != nil {
 				testenv.Missing(t, "%s: apt-get install %s", kind.tool, kind.debian)
 			}

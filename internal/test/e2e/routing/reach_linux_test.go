@@ -97,7 +97,7 @@ check = { tcp = true, timeout = "10s" }
 `
 
 func TestProbesTryEachProtocolAndModeUnnoticed(t *testing.T) {
-	rig.Tagged(t, rig.Kernel)
+	rig.Tagged(t, rig.Short, rig.Kernel)
 	s := rig.NewSite(t)
 	const probed = "ip %[1]s 198.18.0.0/15 counter; ip6 %[1]s 2001:2::/48 counter; "
 	s.Wall("client", "prerouting priority 0", fmt.Sprintf(probed, "daddr")) // it is the gateway to these

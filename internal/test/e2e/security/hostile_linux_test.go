@@ -560,6 +560,7 @@ func TestE2ASessionIsAgreedThroughMembersToo(t *testing.T) {
 // The gossip key is rotated while all members serve, and the new one outlives a restart with the old
 // key file.
 func TestGossipKeysAreRotatedUnderWay(t *testing.T) {
+	rig.Tagged(t, rig.Short)
 	s := rig.NewSite(t)
 	dir := t.TempDir()
 	key := func(name string) string { return filepath.Join(dir, name) }

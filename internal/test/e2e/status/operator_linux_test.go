@@ -164,7 +164,7 @@ func TestTheTimelineOutlivesTheControlProcess(t *testing.T) {
 	untilExplained(s, active)
 }
 
-// walkthrough is the document whose console blocks the test runs. testdata/symptoms.txtar runs its indented examples.
+// walkthrough is the document whose console blocks the test runs. ../manual/testdata/symptoms.txtar runs its indented examples.
 const walkthrough = "../../../../docs/operate/troubleshoot.md"
 
 // step is a block of the document: a command, and its output.

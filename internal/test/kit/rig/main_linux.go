@@ -63,9 +63,7 @@ func Main(m *testing.M) int {
 			return 1
 		}
 		flag.Set("test.run", "^("+strings.Join(names, "|")+")$")
-		if len(names) > 0 {
-			tests = taggedRun{m}
-		}
+		tests = taggedRun{m}
 	}
 	if os.Getenv(BinaryVar) == "" || wantsReleased() {
 		dir, err := os.MkdirTemp("", "tandem-e2e-")

@@ -20,6 +20,7 @@ func (s *Site) StartPrometheus() (query func(expr string) (bool, string)) {
 	}
 	rules, err := filepath.Abs("../../../../deploy/prometheus/tandem.rules.yml")
 	s.Must(err)
+	testenv.Watch(s.T, filepath.Dir(rules))
 	dir := s.T.TempDir()
 	s.Must(os.WriteFile(filepath.Join(dir, "prometheus.yml"), fmt.Appendf(nil, `global: {scrape_interval: 2s, evaluation_interval: 2s}
 rule_files: [%q]

@@ -104,7 +104,7 @@ func skipUnlessSelected(t testing.TB) {
 	}
 }
 
-// taggedRun runs the tests that -tagged has selected, and fails if the tier leaves out all of them.
+// taggedRun runs the tests that -tagged has selected, and fails if there is none in the tier.
 type taggedRun struct{ *testing.M }
 
 func (r taggedRun) Run() int {
