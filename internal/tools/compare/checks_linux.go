@@ -36,11 +36,17 @@ func (m *mock) recordCheck(k link, c check) {
 	}
 }
 
-// checksOf returns the different checks that a server got, in order.
+// checksOf returns the different checks that a server got, in order. On a busy machine a check may give up after its TLS
+// handshake, so a mere handshake counts only if no check went further.
 func (m *mock) checksOf(server string) []check {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.SortedFunc(slices.Values(m.checks[server]), func(a, b check) int { return strings.Compare(a.what, b.what) })
+	all := m.checks[server]
+	whole := slices.DeleteFunc(slices.Clone(all), func(c check) bool {
+		return strings.HasSuffix(c.what, "TLS") && slices.ContainsFunc(all, func(o check) bool { return strings.HasPrefix(o.what, c.what+" ") })
+	})
+	slices.SortFunc(whole, func(a, b check) int { return strings.Compare(a.what, b.what) })
+	return whole
 }
 
 // greetAfter is how long a server whose check expects a greeting waits for the client to speak first.
