@@ -251,10 +251,10 @@ func routineScenes() [][]scene {
 		restart, stopApp = kit.RestartApps, kit.StopApp
 	)
 	return [][]scene{
-		rows("deploy-single", single, browsing, restart(1, 500*ms), restart(1, 2*s), restart(1, 3200*ms)),
-		rows("deploy", two, browsing, restart(2, 500*ms)),
+		rows("deploy-single", single, browsing, restart(1, 500*ms), restart(1, 2*s), restart(1, 3200*ms), restart(1, 4*s)),
+		rows("deploy", two, browsing, restart(2, 500*ms), restart(2, 3*s)),
 		// With checks twice as often as HAProxy's, the first app goes down, and has not risen when the second one stops.
-		waiting(30*s, rows("deploy", two, browsing, restart(2, 3*s))),
+		waiting(30*s, rows("deploy", two, browsing, restart(2, 4*s))),
 		rows("deploy-sticky", sticky, browsing, restart(2, 500*ms), stopApp),
 		rows("deploy-backup", backup, browsing, restart(1, 500*ms), stopApp),
 		rows("deploy-beside-agents", ownUnits, browsing, restart(2, 500*ms), restart(2, 2*s)),
