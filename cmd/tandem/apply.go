@@ -5,12 +5,12 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
 	"os/user"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -57,7 +57,10 @@ func (a *applying) addFlags(cmd *cobra.Command) {
 }
 
 func newApply() *cobra.Command {
-	var a applying
+	var (
+		a    applying
+		only []string
+	)
 	cmd := &cobra.Command{
 		Use:     "apply [FILE]",
 		Short:   "roll out a configuration to all balancers",
@@ -68,25 +71,44 @@ it into effect. The default is this balancer's own configuration file.
 
 Every balancer validates the file first. They then reload or restart one at a time, the active
 one last. If any step fails, all of them roll back. An offline balancer catches up when it
-returns.
+returns. An edit that is refused stays in its file, and a restart does not load it.
+
+--only applies some of the files that the configuration names, and no other edit. As certbot's
+deploy hook, the command applies only the certificates.
 
 --force lets you overwrite a colleague's newer change, leave a pool without backends, send
 clients to a pool that is down, add a VIP that is in use, break open connections, install a
-certificate that clients would reject, or restart a balancer that has no backup. It also cuts
-the connections that hold up the restart for an earlier change.
+certificate that clients would reject, use a list of networks that looks cut off, or restart a
+balancer that has no backup. It also cuts the connections that hold up the restart for an
+earlier change.
 
 Every balancer needs apply = true in [cluster]. 'tandem init' sets this.`,
 		Example: `  sudo tandem apply
   sudo tandem apply --dry-run new.toml
   sudo tandem apply --confirm 5m
+  sudo tandem apply --only /etc/tandem/denied.txt
   sudo certbot renew --deploy-hook 'tandem apply'`,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(only) > 0 && len(args) > 0 {
+				return usage("--only keeps the configuration that is in effect, so %s cannot be applied with it", args[0])
+			}
+			isRenewal := os.Getenv("RENEWED_LINEAGE") != "" // certbot sets it for its deploy hook
+			if isRenewal {
+				a.order.Note = "certbot"
+			}
 			return a.run(cmd, true, func(client *apply.Client, c *rollout.Coordinator) (rollout.Result, error) {
-				return a.file(c, cmp.Or(strings.Join(args, ""), client.File), client.File)
+				file := cmp.Or(strings.Join(args, ""), client.File)
+				if len(only) == 0 && !(isRenewal && config.Absolute(file) == client.File) {
+					return a.file(c, file, client.File)
+				}
+				review := a.review(c, client.File)
+				a.order.Review = review.Stale("", a.order.Force)
+				return offerForce(c.Amend(a.order, review.Only(only)))
 			})
 		},
 	}
 	a.addFlags(cmd)
+	cmd.Flags().StringArrayVar(&only, "only", nil, "apply only this file or directory, which the configuration names; may be repeated")
 	return cmd
 }
 
@@ -102,20 +124,17 @@ func (a *applying) file(c *rollout.Coordinator, file, home string) (rollout.Resu
 	if a.order.Bundle, err = json.Marshal(b); err != nil {
 		return rollout.Result{}, err
 	}
-	a.order.Sum, a.order.File = b.Sum(), config.Resolve(file, filepath.Base(file))
-	review := a.review(c, home)
-	a.order.Review, a.order.Merge = review.Stale(a.order.File, a.order.Force), review.Merge(a.order.File)
-	if os.Getenv("RENEWED_LINEAGE") != "" { // certbot sets it for its deploy hook
-		a.order.Note = "certbot"
+	a.order.Sum, a.order.File = b.Sum(), config.Absolute(file)
+	a.order.Review = a.review(c, home).Stale(a.order.File, a.order.Force)
+	return offerForce(c.Apply(a.order))
+}
+
+// offerForce completes the error of a version with which a balancer has served worse.
+func offerForce(r rollout.Result, err error) (rollout.Result, error) {
+	if _, unhealthy := errors.AsType[*rollout.UnhealthyError](err); unhealthy {
+		err = fmt.Errorf("%w\n--force applies it all the same", err)
 	}
-	r, err := c.Apply(a.order)
-	if err != nil {
-		return r, apply.NextStep(err, apply.Rejected(b, file, home))
-	}
-	if _, missing := os.Stat(file + apply.RejectedSuffix); missing == nil && a.order.Force && !r.Changed {
-		a.Note("an edit that was refused earlier is not in this file, but in " + file + apply.RejectedSuffix)
-	}
-	return r, nil
+	return r, err
 }
 
 func (a *applying) review(c *rollout.Coordinator, home string) apply.Review {
@@ -124,8 +143,8 @@ func (a *applying) review(c *rollout.Coordinator, home string) apply.Review {
 
 func newRollback() *cobra.Command {
 	var (
-		a   applying
-		old bool
+		a     applying
+		older apply.Older
 	)
 	cmd := &cobra.Command{
 		Use:     "rollback [N]",
@@ -137,7 +156,9 @@ validated and rolled out as a new version. If a change is waiting for 'tandem co
 change is undone. A second rollback undoes the first; use N to go further back.
 
 The gossip key and the balancer key are never rolled back. Renewed certificates are kept too,
-unless clients would reject them or you add --old-certificates.`,
+unless clients would reject them or you add --old-certificates. A replaced admin token, a
+revoked client certificate and a removed password stay withdrawn, unless you add
+--old-credentials.`,
 		Example: "  sudo tandem rollback\n  sudo tandem rollback 7",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			number := 0
@@ -149,16 +170,14 @@ unless clients would reject them or you add --old-certificates.`,
 			}
 			return a.run(cmd, true, func(client *apply.Client, c *rollout.Coordinator) (rollout.Result, error) {
 				review := a.review(c, client.File)
-				if a.order.Review = review.Warn; !old {
-					a.order.Renew = review.Renew
-				}
-				r, err := c.Rollback(number, a.order)
-				return r, apply.NextStep(err, nil)
+				a.order.Review, a.order.Restore = review.Warn, review.Restore(older)
+				return offerForce(c.Rollback(number, a.order))
 			})
 		},
 	}
 	a.addFlags(cmd)
-	cmd.Flags().BoolVar(&old, "old-certificates", false, "also roll back renewed certificates")
+	cmd.Flags().BoolVar(&older.Certificates, "old-certificates", false, "also roll back renewed certificates")
+	cmd.Flags().BoolVar(&older.Credentials, "old-credentials", false, "let withdrawn tokens, client certificates and passwords work again")
 	return cmd
 }
 

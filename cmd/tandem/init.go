@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os/signal"
-	"path/filepath"
 	"syscall"
 	"time"
 
@@ -87,7 +86,7 @@ nothing, and never overwrites existing settings. For files that come from a back
 func applyInvitation(ctx context.Context, out io.Writer, socket, file string) error {
 	a := applying{socket: socket, out: out, order: rollout.Order{Note: "init --invite"}}
 	return a.coordinate(ctx, true, func(client *apply.Client, c *rollout.Coordinator) (rollout.Result, error) {
-		if home := config.Resolve(file, filepath.Base(file)); client.File != home {
+		if home := config.Absolute(file); client.File != home {
 			return rollout.Result{}, fmt.Errorf("the balancer on this host uses %s, not %s", client.File, home)
 		}
 		own, err := client.Ledger()

@@ -2,11 +2,13 @@ package main
 
 import (
 	"fmt"
+	"os"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/sys/textfile"
@@ -100,12 +102,16 @@ func loadConfig(file string, flags config.Flags, cluster *pflag.FlagSet) (*confi
 	if err := noneSet(cluster, file, "leave --config out"); err != nil {
 		return nil, err
 	}
-	cfg, err := config.Load(file)
-	if err != nil {
-		return nil, err
+	view := accepted.Saved
+	if os.Getenv(restartedVariable) != "" {
+		view = accepted.Only
+		os.Unsetenv(restartedVariable)
 	}
-	return cfg, cfg.Apply(flags.Overrides)
+	return config.LoadForStart(file, view, flags.Overrides)
 }
+
+// restartedVariable is set when a balancer starts itself again. No operator has asked for the draft then.
+const restartedVariable = "TANDEM_RESTARTED"
 
 func anySet(flags *pflag.FlagSet) (set bool) {
 	flags.VisitAll(func(f *pflag.Flag) { set = set || f.Changed })

@@ -21,9 +21,9 @@ const allNodes = "all"
 
 func newReload() *cobra.Command {
 	var (
-		opts       clientFlags
-		proxy, dry bool
-		node       string
+		opts              clientFlags
+		proxy, dry, force bool
+		node              string
 	)
 	cmd := &cobra.Command{
 		Use:     "reload",
@@ -32,7 +32,8 @@ func newReload() *cobra.Command {
 		Args:    cobra.NoArgs,
 		Long: `Reload this balancer's configuration and key files, as SIGHUP does. Backends keep their state
 and counters, and new ones are checked before they get requests. Nothing changes if the file
-has an error, an address is in use, or a change needs a restart.
+has an error, an address is in use, or a change needs a restart. An edit that 'tandem apply'
+has refused, or a list of networks that looks cut off, needs --force.
 
 With --node all, each balancer reloads its own file; if one rejects its file, none reloads.
 The command lists any remaining differences, and fails if they would affect clients after a
@@ -45,7 +46,7 @@ The old process drains its connections for up to drain_time.`,
   tandem reload --node all
   tandem reload --proxy`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			r := reloading{client: api.NewClient(opts.socket), out: cmd.OutOrStdout(), json: opts.json, dry: dry, proxy: proxy}
+			r := reloading{client: api.NewClient(opts.socket), out: cmd.OutOrStdout(), json: opts.json, dry: dry, force: force, proxy: proxy}
 			if node == allNodes {
 				return r.all(cmd.Context())
 			}
@@ -58,18 +59,20 @@ The old process drains its connections for up to drain_time.`,
 	}
 	opts.add(cmd)
 	cmd.Flags().BoolVar(&dry, "dry-run", false, "only show what would change")
+	cmd.Flags().BoolVar(&force, "force", false, "also load a refused edit, or a list of networks that looks cut off")
 	cmd.Flags().BoolVar(&proxy, "proxy", false, "replace the proxy process without reloading the configuration")
 	targetNodeFlag(cmd, &node, "balancer to reload, or all (default this one)")
 	cmd.MarkFlagsMutuallyExclusive("dry-run", "proxy")
+	cmd.MarkFlagsMutuallyExclusive("force", "proxy")
 	return cmd
 }
 
 // reloading is one run of 'tandem reload'.
 type reloading struct {
-	client     *api.Client
-	out        io.Writer
-	json       bool
-	dry, proxy bool
+	client            *api.Client
+	out               io.Writer
+	json              bool
+	dry, force, proxy bool
 }
 
 // request sends the command to one balancer.
@@ -78,7 +81,7 @@ func (r reloading) request(ctx context.Context, node string, dry bool) (api.Relo
 		done, err := r.client.ReplaceProxy(ctx, node)
 		return api.Reload{Message: done.Message, Changes: []status.Change{}}, err
 	}
-	return r.client.Reload(ctx, node, dry)
+	return r.client.Reload(ctx, node, api.ReloadOptions{DryRun: dry, Force: r.force})
 }
 
 func (r reloading) print(a api.Reload) error {

@@ -8,6 +8,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/api/trace"
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/tools/display"
 )
@@ -68,7 +69,7 @@ func routesOf(ctx context.Context, file, socket string) ([]settings.Routes, erro
 	if file == "" {
 		return api.NewClient(socket).Routes(ctx)
 	}
-	cfg, err := config.Load(file)
+	cfg, err := config.LoadView(file, accepted.Draft)
 	if err != nil {
 		return nil, err
 	}

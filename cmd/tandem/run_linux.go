@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/daemon/acme"
 	"github.com/tandem-lb/tandem/internal/daemon/apply"
 	"github.com/tandem-lb/tandem/internal/daemon/bgp"
@@ -42,17 +43,21 @@ func runLB(cfg *config.Config, file string, beside config.Overrides) error {
 	defer signal.Stop(rotated)
 	level := new(slog.LevelVar)
 	log, env := newLog("keeper", level), os.Environ() // the keeper hides systemd's variables from its children
-	again := func() error {
+	again := func() error {                           // with the accepted configuration
 		flushLogs()
 		signal.Ignore(syscall.SIGHUP, syscall.SIGUSR1) // lasts until the new program asks for them
-		return children.Again(env)
+		return children.Again(append(env, restartedVariable+"=1"))
 	}
-	node, applies := cfg.Node.Name, cfg.Cluster.Apply
+	node, applies, hasFallback := cfg.Node.Name, cfg.Cluster.Apply, cfg.HasFallback
 	k, err := keeper.New(cfg, version, level, log)
-	if err != nil {
-		if !applies || errors.Is(err, keeper.ErrRunning) {
-			return err
-		}
+	switch {
+	case err == nil:
+	case errors.Is(err, keeper.ErrRunning), !applies && !hasFallback:
+		return err
+	case hasFallback:
+		log.Error("the edits on disk do not start, so the last accepted configuration is used", "err", err)
+		return again()
+	default:
 		back, failed := apply.Abandon(file, node, err)
 		if !back || failed != nil {
 			return errors.Join(err, failed)
@@ -116,7 +121,7 @@ func loadAsBalancer(file string) (cfg *config.Config, err error) {
 		defer close(done)
 		runtime.LockOSThread() // the rights belong to this thread, which ends with the goroutine
 		dropFileRights()
-		cfg, err = config.Load(file)
+		cfg, err = config.LoadView(file, accepted.Draft)
 	}()
 	<-done
 	return cfg, err

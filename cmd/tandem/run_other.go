@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 )
 
 // errNeedsLinux is the error of lb on this system. agent and demo have errors of their own.
@@ -26,6 +27,8 @@ func releaseAll(context.Context, string, []netip.Addr) ([]string, error) { retur
 
 func childCommands() []*cobra.Command { return nil }
 
-func loadAsBalancer(file string) (*config.Config, error) { return config.Load(file) }
+func loadAsBalancer(file string) (*config.Config, error) {
+	return config.LoadView(file, accepted.Draft)
+}
 
 func identity(*os.File) string { return "" }

@@ -134,12 +134,12 @@ func replaced(_ context.Context, node string) (api.Done, error) {
 }
 
 // reloaded returns the same change for every balancer except lb4, which has another file.
-func reloaded(_ context.Context, node string, dryRun bool) (api.Reload, error) {
+func reloaded(_ context.Context, node string, o api.ReloadOptions) (api.Reload, error) {
 	if node == "lb4" {
 		return api.Reload{}, &api.Error{Message: "[[vip]] cannot change while the balancer runs", Remedy: "restart it"}
 	}
 	r := api.Reload{Message: "1 change in effect", Changes: []status.Change{{Key: "frontend.:81", What: "added", Live: true, Text: "+ frontend.:81"}}}
-	if dryRun {
+	if o.DryRun {
 		r.Message = "a reload would bring 1 change into effect"
 	}
 	return r, nil

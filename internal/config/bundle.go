@@ -9,17 +9,18 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode"
 
 	"golang.org/x/text/unicode/rangetable"
+
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 )
 
 // MaxBundle limits the bytes of a configuration and all files that it names, if they travel between balancers.
-const MaxBundle = 24 << 20
+const MaxBundle = accepted.MaxBytes
 
 // Bundle is a configuration together with every file that it names. It is what 'tandem apply' sends and stores.
 type Bundle struct {
@@ -28,10 +29,7 @@ type Bundle struct {
 }
 
 // File is one file of a bundle.
-type File struct {
-	Data   []byte `json:"data"`
-	Public bool   `json:"public,omitempty"` // every user may read it
-}
+type File = accepted.File
 
 // Sum identifies the contents of a bundle. The modes of its files do not count.
 func (b *Bundle) Sum() string {
@@ -119,109 +117,14 @@ func parseBundle(path string, text []byte, read func(string) ([]byte, error)) (*
 	return cfg, b, nil
 }
 
-// Resolve returns the path of a file that the configuration at path names.
-func Resolve(path, name string) string {
-	if !filepath.IsAbs(name) {
-		name = filepath.Join(filepath.Dir(path), name)
+// At returns the files of the bundle by their paths, for a balancer whose configuration is at home.
+func (b *Bundle) At(home string) accepted.Version {
+	files := map[string]File{}
+	for name, f := range b.Files {
+		files[Resolve(home, name)] = f
 	}
-	if abs, err := filepath.Abs(name); err == nil {
-		return abs
-	}
-	return name
-}
-
-// Collect reads the configuration in file and all that it names, for the balancer whose own configuration is at home. A
-// relative name that is not found beside file is looked for beside home. The notes say where a file was not taken from
-// the place that its name suggests.
-func Collect(file, home string) (b *Bundle, notes []string, err error) {
-	copies, err := ReadCopies(home)
-	if err != nil {
-		return nil, nil, err
-	}
-	note := func(format string, args ...any) {
-		if text := fmt.Sprintf(format, args...); !slices.Contains(notes, text) {
-			notes = append(notes, text)
-		}
-	}
-	find := func(path string) string {
-		c, copied := copies[path]
-		switch stamp := Stamp(path); {
-		case !copied || !c.Covers(stamp) || c.Waits && stamp != "":
-			return path
-		case stamp == "" || c.Same(stamp):
-		case path == Resolve(home, filepath.Base(home)): // once it is touched, a reload or a start would undo the versions since
-			note("%s is older than the applied copy of it, so the copy is taken; before you edit the file, bring it up to date from %s", path, c.Path(home))
-		default:
-			note("%s is older than the applied copy of it, so the copy is taken; to apply the file, touch it", path)
-		}
-		return c.Path(home)
-	}
-	text, err := readMain(file, find(Resolve(file, filepath.Base(file))))
-	if err != nil {
-		return nil, nil, err
-	}
-	cfg, b, err := parseBundle(file, text, func(name string) ([]byte, error) {
-		data, err := readKeyFile(find(Resolve(file, name)))
-		if other := Resolve(home, name); errors.Is(err, fs.ErrNotExist) && other != Resolve(file, name) {
-			if data, err = readKeyFile(find(other)); !errors.Is(err, fs.ErrNotExist) {
-				note("%s is not beside %s, so %s is taken", name, file, other)
-			}
-		}
-		return data, err
-	})
-	if err == nil {
-		err = cfg.refuseNewSlips(home, text)
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	for _, w := range cfg.Warnings {
-		note("%v", w)
-	}
-	return b, notes, nil
-}
-
-// load is [Load]. It takes the copies that 'tandem apply' has left in place of the files that they cover.
-func load(path string) (*Config, error) {
-	copies, err := ReadCopies(path)
-	if err != nil {
-		return nil, err
-	}
-	find := func(name string) string { return copies.find(path, name) }
-	text, err := readMain(path, find(filepath.Base(path)))
-	if err != nil {
-		return nil, err
-	}
-	var files []string
-	cfg, _, err := parseBundle(path, text, func(name string) ([]byte, error) {
-		files = append(files, Resolve(path, name))
-		return readKeyFile(find(name))
-	})
-	if err == nil {
-		err = cfg.refuseNewSlips(path, text)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if cfg.Files = files; len(copies) > 0 {
-		cfg.Files = append(files, copiesFile(path))
-	}
-	cfg.waiting = copies.waitingRenewals(cfg, path)
-	for i := range cfg.Templates { // the runner opens these itself
-		if t := &cfg.Templates[i]; find(t.Source) != Resolve(path, t.Source) {
-			t.Source = find(t.Source)
-		}
-	}
-	return cfg, nil
-}
-
-// readMain reads the text of the configuration called name.
-func readMain(name, from string) ([]byte, error) {
-	data, err := readConfig(from)
-	if err != nil {
-		return nil, Errors{{File: name, Msg: "cannot read the configuration: " + withoutPath(err).Error(), Remedy: readConfigRemedy(err)}}
-	}
-	return data, nil
+	files[Absolute(home)] = File{Data: b.Text}
+	return accepted.Version{Sum: b.Sum(), Files: files}
 }
 
 // Programs returns the paths of all programs that the configuration names, sorted.

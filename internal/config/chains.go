@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/sys/certchain"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
@@ -82,7 +83,7 @@ func clientAuthoritiesOf(c *Config) (all []chainSet) {
 		if f.TLS != nil && f.TLS.ClientCAs != nil {
 			all = append(all, chainSet{
 				Key: "frontend." + f.Name + ".tls.client_ca_file", Kind: Authority, Listen: f.Listen,
-				Files: []chainFile{{PEM: f.TLS.ClientCAs}}, Damaged: slices.Contains(c.damagedCAs, Digest(f.TLS.ClientCAs)),
+				Files: []chainFile{{PEM: f.TLS.ClientCAs}}, Damaged: slices.Contains(c.damagedCAs, accepted.Digest(f.TLS.ClientCAs)),
 			})
 		}
 	}

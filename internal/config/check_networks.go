@@ -86,10 +86,10 @@ func (c *frontendChecker) addNetworks(table string, names list, to *[]netip.Pref
 	return true
 }
 
-func (f *files) networkFile(name text) (_ []netip.Prefix, ok bool) {
-	data, err := f.read(name.V)
+func (c *frontendChecker) networkFile(name text) (_ []netip.Prefix, ok bool) {
+	data, err := c.read(name.V)
 	if err != nil && !errors.Is(err, errTooOpen) {
-		f.add(name.At, fmt.Sprintf("cannot read %s: %v", name.V, withoutPath(err)),
+		c.add(name.At, fmt.Sprintf("cannot read %s: %v", name.V, withoutPath(err)),
 			cmp.Or(deniedRemedy(err), "check the name; a relative path starts at the directory of this file"))
 		return nil, false
 	}
@@ -102,7 +102,10 @@ func (f *files) networkFile(name text) (_ []netip.Prefix, ok bool) {
 				remedy = fmt.Sprintf("it has %.60q; %s", line.Text, remedy)
 			}
 		}
-		f.add(name.At, fmt.Sprintf("%s: %v", name.V, err), remedy)
+		c.add(name.At, fmt.Sprintf("%s: %v", name.V, err), remedy)
+	}
+	if !slices.ContainsFunc(c.cfg.networkFiles, func(known networkFile) bool { return known.Name == name.V }) {
+		c.cfg.networkFiles = append(c.cfg.networkFiles, outlineOfNetworks(name.V, data, networks))
 	}
 	return networks, err == nil
 }

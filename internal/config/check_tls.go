@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/sys/certchain"
 	"github.com/tandem-lb/tandem/internal/sys/textfile"
@@ -47,7 +48,7 @@ func (c *checker) tls(raw *rawFrontendTLS, labelled bool) *settings.TLS {
 	}
 	t.ClientCAs = c.authorities(raw.ClientCAFile, true)
 	if slices.Contains(c.damaged, raw.ClientCAFile.V) {
-		c.cfg.damagedCAs = append(c.cfg.damagedCAs, Digest(t.ClientCAs))
+		c.cfg.damagedCAs = append(c.cfg.damagedCAs, accepted.Digest(t.ClientCAs))
 	}
 	switch {
 	case raw.ClientCAFile.Set:

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/sys/iproute"
 )
@@ -22,6 +23,10 @@ type Config struct {
 	Path string
 	// Files are the other files that [Load] has read.
 	Files []string `json:",omitempty"`
+	// Ignored are the files with edits in whose place it has read the accepted contents.
+	Ignored []accepted.Entry `json:"-"`
+	// HasFallback says that it has read edits, and that there is an accepted configuration without them.
+	HasFallback bool `json:"-"`
 	// Node has the settings of this machine only. [Config.Apply] sets it.
 	Node Node
 	// Nodes holds the file's [node.NAME] tables, by name.
@@ -59,7 +64,8 @@ type Config struct {
 	slips      Errors // see [Config.Slips]
 
 	passedOver []string // see files.passedOver
-	waiting    []string // see [Config.WaitingRenewals]
+
+	networkFiles []networkFile
 
 	// CheckCommands repeats the checks that run a program, by pool, since the keeper does not keep Pools.
 	CheckCommands map[string]settings.CheckCommand `json:",omitempty"`
@@ -200,10 +206,6 @@ type Proxy struct {
 type Log struct {
 	Level slog.Level // debug, info, warn or error
 }
-
-// Load reads, parses and checks the file at path, and the key files that it names. Relative paths start at the file's
-// directory. Where 'tandem apply' has left [Copies], they are read instead. The error is of type [Errors].
-func Load(path string) (*Config, error) { return load(path) }
 
 // readConfig reads at most one byte more than the limit for a configuration.
 func readConfig(path string) ([]byte, error) {

@@ -2,23 +2,26 @@ package config
 
 import (
 	"maps"
+	"slices"
 	"strconv"
+
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 )
 
 // KeyFiles are the names of the cluster's key files, as a configuration writes them. An empty name stands for no file.
 type KeyFiles struct{ Gossip, Balancer string }
 
 // KeyFiles returns the names under which the configuration's [Bundle] has its keys.
-func (c *Config) KeyFiles() (k KeyFiles) {
-	for _, s := range c.settings { // a value that is not set has no quotes
-		switch s.Name {
-		case "cluster.gossip_key_file":
-			k.Gossip, _ = strconv.Unquote(s.Value)
-		case "cluster.balancer_key_file":
-			k.Balancer, _ = strconv.Unquote(s.Value)
-		}
+func (c *Config) KeyFiles() KeyFiles {
+	return KeyFiles{Gossip: c.fileOf("cluster.gossip_key_file"), Balancer: c.fileOf("cluster.balancer_key_file")}
+}
+
+// fileOf returns the name of the file that a key names, or "".
+func (c *Config) fileOf(key string) (name string) {
+	if i := slices.IndexFunc(c.settings, func(s setting) bool { return s.Name == key }); i >= 0 {
+		name, _ = strconv.Unquote(c.settings[i].Value) // a value that is not set has no quotes
 	}
-	return k
+	return name
 }
 
 // WithSecret returns the bundle with other contents in one of its private files. It neither adds nor empties a file.
@@ -39,8 +42,8 @@ func KeysIn(data []byte) [][]byte {
 
 // KeyFileOnDisk returns what a start with the configuration at path would read from a key file, or nil if it could not.
 func KeyFileOnDisk(path, name string) []byte {
-	copies, _ := ReadCopies(path) // a damaged list covers nothing
-	data, err := readKeyFile(copies.find(path, name))
+	record, _ := readRecord(path) // a damaged one stands in for nothing
+	data, err := readKeyFile(record.Look(accepted.Saved).Source(Resolve(path, name)))
 	if err != nil {
 		return nil
 	}

@@ -40,6 +40,6 @@ func (c *Config) LivePart(running *Bundle) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	part.Files, part.Templates = c.Files, c.Templates // these know where the copies are
+	part.Files, part.Ignored, part.Templates = c.Files, c.Ignored, c.Templates // these know where the copies are
 	return part, nil
 }

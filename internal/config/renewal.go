@@ -2,10 +2,12 @@ package config
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/sys/certchain"
 )
 
@@ -13,87 +15,78 @@ import (
 // in the same file that lasts longer, is for all hosts of the old one, and is accepted by its clients. A file that later lacks is
 // read from the disk. Both bundles belong at home.
 func (b *Bundle) Renewed(later *Bundle, home string) (_ *Bundle, renewed []string, err error) {
+	return b.withCertificates(home, func(old chainFile, clients certchain.Clients) map[string]File {
+		if _, inLater := later.Files[old.Name]; inLater {
+			return old.renewal(clients, later.read)
+		}
+		return old.renewal(clients, func(name string) ([]byte, error) { return readKeyFile(Resolve(home, name)) })
+	})
+}
+
+// WithDraftCertificates returns the bundle with the certificates and their keys that the draft at home has. One that was
+// refused before counts only if it is a renewal, so that it does not hold up the others.
+func (b *Bundle) WithDraftCertificates(home string) (*Bundle, error) {
+	record, err := readRecord(home)
+	if err != nil {
+		return nil, err
+	}
+	saved, draft := readerFor(record.Look(accepted.Saved), home), readerFor(record.Look(accepted.Draft), home)
+	next, _, err := b.withCertificates(home, func(old chainFile, clients certchain.Clients) map[string]File {
+		if parts := old.renewal(clients, draft); parts != nil {
+			return parts
+		}
+		_, parts := readChain(old.Name, saved)
+		return parts
+	})
+	return next, err
+}
+
+// WithDraftFiles returns the bundle with the contents that the draft at home has for some of its files. Each path is that
+// of a file that the bundle names, or of a directory with such files.
+func (b *Bundle) WithDraftFiles(paths []string, home string) (*Bundle, error) {
+	record, err := readRecord(home)
+	if err != nil {
+		return nil, err
+	}
+	isIn := func(name, path string) bool { return strings.HasPrefix(Resolve(home, name)+"/", Absolute(path)+"/") }
+	for _, path := range paths {
+		if !slices.ContainsFunc(slices.Collect(maps.Keys(b.Files)), func(name string) bool { return isIn(name, path) }) {
+			return nil, fmt.Errorf("the configuration in effect does not name %s", Absolute(path))
+		}
+	}
+	draft := readerFor(record.Look(accepted.Draft), home)
+	_, next, err := parseBundle(home, b.Text, func(name string) ([]byte, error) {
+		if slices.ContainsFunc(paths, func(path string) bool { return isIn(name, path) }) {
+			return draft(name)
+		}
+		return b.read(name)
+	})
+	return next, err
+}
+
+// withCertificates returns the bundle with other certificates, and their names. replacement returns the files of a
+// certificate and its key, or nil if the old one stays.
+func (b *Bundle) withCertificates(home string, replacement func(chainFile, certchain.Clients) map[string]File) (*Bundle, []string, error) {
 	was, err := b.Parse(home)
 	if err != nil {
 		return nil, nil, err
 	}
 	files := maps.Clone(b.Files)
+	var replaced []string
 	for _, set := range chainSetsOf(was) {
 		for _, old := range set.Files {
-			read := later.read
-			if _, inLater := later.Files[old.Name]; !inLater {
-				read = diskAt(home)
-			}
-			if parts := old.renewal(set.clients(), read); parts != nil && !slices.Contains(renewed, old.Name) {
-				renewed = append(renewed, old.Name)
+			if parts := replacement(old, set.clients()); parts != nil && !slices.Contains(replaced, old.Name) {
+				replaced = append(replaced, old.Name)
 				maps.Copy(files, parts)
 			}
 		}
 	}
-	if renewed == nil {
+	if replaced == nil {
 		return b, nil, nil
 	}
-	slices.Sort(renewed)
+	slices.Sort(replaced)
 	_, b, err = parseBundle(home, b.Text, (&Bundle{Files: files}).read)
-	return b, renewed, err
-}
-
-// RenewalsOnDisk returns the certificates of the bundle that are renewed on the disk, each with the files of its renewal.
-func (b *Bundle) RenewalsOnDisk(home string) map[string]map[string]File {
-	cfg, err := b.Parse(home)
-	if err != nil {
-		return nil // then nothing is known to be a certificate
-	}
-	return renewalsOnDisk(cfg, home, func(string) bool { return true })
-}
-
-// WaitingRenewals returns the files with a renewed certificate in whose place [Load] has read an applied copy.
-func (c *Config) WaitingRenewals() []string { return c.waiting }
-
-func (c Copies) waitingRenewals(cfg *Config, home string) []string {
-	return slices.Sorted(maps.Keys(renewalsOnDisk(cfg, home, func(name string) bool { return c[Resolve(home, name)].Waits })))
-}
-
-func renewalsOnDisk(cfg *Config, home string, wanted func(name string) bool) map[string]map[string]File {
-	all := map[string]map[string]File{}
-	for _, set := range chainSetsOf(cfg) {
-		for _, old := range set.Files {
-			if !wanted(old.Name) {
-				continue
-			}
-			if parts := old.renewal(set.clients(), diskAt(home)); parts != nil {
-				all[old.Name] = parts
-			}
-		}
-	}
-	return all
-}
-
-// RivalKeys returns the paths of key files on the disk that would be read in place of the bundle's: a site.key that fits as well as
-// its site.pem.key.
-func (b *Bundle) RivalKeys(home string) (paths []string) {
-	has := func(name string) bool { _, found := b.Files[name]; return found }
-	for file := range b.Files {
-		if !has(file + ".key") {
-			continue
-		}
-		_, parts := readChain(file, func(name string) ([]byte, error) {
-			if has(name) || !strings.HasSuffix(name, ".key") {
-				return b.read(name)
-			}
-			return diskAt(home)(name)
-		})
-		for name := range parts {
-			if !has(name) {
-				paths = append(paths, Resolve(home, name))
-			}
-		}
-	}
-	return paths
-}
-
-func diskAt(home string) func(string) ([]byte, error) {
-	return func(name string) ([]byte, error) { return readKeyFile(Resolve(home, name)) }
+	return b, replaced, err
 }
 
 // renewal returns the files of the certificate and its key if read finds it renewed, and else nil.

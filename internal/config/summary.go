@@ -28,6 +28,8 @@ type Summary struct {
 	Expiries  []Expiry
 	Cutting   []string // the keys whose changes may end sessions, sorted
 	Pools     []poolOutline
+
+	NetworkFiles []networkFile
 }
 
 // content is a digest of a file's contents, which may change while the file's name stays the same.
@@ -50,6 +52,7 @@ type listener struct {
 // Summary returns the summary of a configuration. Call [Config.Apply] first.
 func (c *Config) Summary() *Summary {
 	s := &Summary{Node: c.Node, Settings: c.settings, Contents: contentsOf(c), Tables: tablesOf(c), Chains: append(chainSetsOf(c), clientAuthoritiesOf(c)...), Expiries: c.expiries}
+	s.NetworkFiles = c.networkFiles
 	for _, p := range c.Pools {
 		s.Pools = append(s.Pools, outlineOf(&p))
 		if p.CloseOnDown {

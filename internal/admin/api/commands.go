@@ -127,13 +127,21 @@ type Reload struct {
 	Changes []status.Change `json:"changes"`
 }
 
-// Reload makes the balancer node load its configuration again. An empty node means the balancer that answers. With
-// dryRun the balancer only reports what would change. If the configuration is refused, nothing changes and the error
-// says why.
-func (c *Client) Reload(ctx context.Context, node string, dryRun bool) (Reload, error) {
+// ReloadOptions are the flags of 'tandem reload'.
+type ReloadOptions struct {
+	DryRun bool // only report what would change
+	Force  bool // also load refused edits, and lists that look cut off
+}
+
+// Reload makes the balancer node load its configuration again. An empty node means the balancer that answers. If the
+// configuration is refused, nothing changes and the error says why.
+func (c *Client) Reload(ctx context.Context, node string, o ReloadOptions) (Reload, error) {
 	path := "/v1/reload?" + ofNode(node)
-	if dryRun {
+	if o.DryRun {
 		path += "&dry_run=1"
+	}
+	if o.Force {
+		path += "&force=1"
 	}
 	var r Reload
 	return r, c.call(ctx, http.MethodPost, path, &r)
@@ -143,11 +151,14 @@ func (s *Server) reloadRoute(mux *http.ServeMux) {
 	mux.HandleFunc("POST /v1/reload", func(w http.ResponseWriter, r *http.Request) {
 		replyTo(w, r, func(ctx context.Context) (Reload, error) {
 			q := r.URL.Query()
-			dryRun, err := strconv.ParseBool(q.Get("dry_run"))
-			if err != nil && q.Has("dry_run") {
-				return Reload{}, &Error{Message: fmt.Sprintf("dry_run is %q", q.Get("dry_run")), Remedy: "write true or false"}
+			var o ReloadOptions
+			for name, flag := range map[string]*bool{"dry_run": &o.DryRun, "force": &o.Force} {
+				var err error
+				if *flag, err = strconv.ParseBool(q.Get(name)); err != nil && q.Has(name) {
+					return Reload{}, &Error{Message: fmt.Sprintf("%s is %q", name, q.Get(name)), Remedy: "write true or false"}
+				}
 			}
-			return s.Reload(ctx, q.Get("node"), dryRun)
+			return s.Reload(ctx, q.Get("node"), o)
 		})
 	})
 }

@@ -7,7 +7,7 @@
 //	GET /v1/timeline?node=&since=&until=&kind=&group=&after=&limit=  Timeline  what happened on all balancers, or one, oldest first
 //	GET /v1/why?of=&node=  Story  the last change of a VIP or group, with evidence and phases; or why a backend gets no requests
 //	GET /v1/routes    []Routes   the rules of each HTTP frontend
-//	POST /v1/reload?dry_run=1&node=  Reload  loads the configuration again, or only says what would change
+//	POST /v1/reload?dry_run=1&node=  Reload  loads the configuration again, or only says what would change; force=1 as for the command
 //	GET /v1/logs?node=&run=&after=&last=&process=  LogPage  output of an agent's processes
 //	GET /v1/template-data  the data for templates (package template's Data)
 //	GET /v1/events?event=&active=&run=&after=  WatchBegin and then events, one JSON object a line, as they happen; empty lines show that the balancer is there

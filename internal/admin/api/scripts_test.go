@@ -31,8 +31,8 @@ func TestEachSpellingOfADryRunIsUnderstoodOrRefused(t *testing.T) {
 		"dry_run=yes": "refused", "dry_run": "refused",
 	} {
 		got := "refused"
-		s := &Server{Reload: func(_ context.Context, _ string, dryRun bool) (Reload, error) {
-			got = map[bool]string{true: "dry", false: "real"}[dryRun]
+		s := &Server{Reload: func(_ context.Context, _ string, o ReloadOptions) (Reload, error) {
+			got = map[bool]string{true: "dry", false: "real"}[o.DryRun]
 			return Reload{}, nil
 		}}
 		w := httptest.NewRecorder()

@@ -32,7 +32,7 @@ type Server struct {
 	// ReplaceCertificates has the certificates of these names, or else all, ordered now with new keys.
 	ReplaceCertificates func(ctx context.Context, names []string) (Done, error)
 	// Reload loads the configuration again. With dryRun it only reports what would change.
-	Reload func(ctx context.Context, node string, dryRun bool) (Reload, error)
+	Reload func(ctx context.Context, node string, o ReloadOptions) (Reload, error)
 	// HandOver moves the VIPs of a group ("" for all groups) to the node to ("" for the best), and returns when that
 	// node is active. With force they move even if that node would not serve all clients.
 	HandOver func(ctx context.Context, group, to string, force bool) (Done, error)

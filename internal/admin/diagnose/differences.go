@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // Differences returns the problems that come from differences between the balancers, the worst first.
@@ -147,7 +148,7 @@ func (f *finder) files() {
 // edits looks for changes that were saved, and neither applied nor reloaded.
 func (f *finder) edits() {
 	s := setupOf(f.c)
-	if s.applying { // an apply writes the files before it loads them
+	if s.applying { // a version is accepted before it is loaded
 		return
 	}
 	load := "tandem reload"
@@ -156,7 +157,18 @@ func (f *finder) edits() {
 	}
 	for _, v := range f.fresh() {
 		file := v.Status.Config.File
-		if file == nil || len(file.Changed) == 0 || len(file.Renewed) > 0 { // a renewal has its own note and advice
+		if file == nil {
+			continue
+		}
+		for _, e := range file.Ignored {
+			do := "on " + v.Node + ", correct it, then: " + load
+			if e.Accepted != "" {
+				do += "; or discard it: sudo cp " + phrase.ForShell(e.Accepted) + " " + phrase.ForShell(e.Path)
+			}
+			f.addOn(v.Node, "edit-refused", false, do,
+				"%s does not use the edit of %s, even after a restart: %s.", v.Node, e.Path, strings.TrimSuffix(e.Why, "."))
+		}
+		if len(file.Changed) == 0 || len(file.Renewed) > 0 { // a renewal has its own note and advice
 			continue
 		}
 		do := "on " + v.Node + ", review them with '" + load + " --dry-run', then: " + load

@@ -54,6 +54,15 @@ type File struct {
 	Renewed []string `json:"renewed,omitempty"` // the first files whose certificates last longer than those in effect
 
 	Refusals []string `json:"refusals,omitempty"` // the first reasons for which 'tandem apply' would refuse its certificates
+
+	Ignored []Edit `json:"ignored,omitempty"` // the first edits that a start would not load
+}
+
+// Edit is a file whose contents on disk a balancer does not use.
+type Edit struct {
+	Path     string `json:"path"`
+	Accepted string `json:"accepted,omitempty"` // the path of the contents that it uses instead
+	Why      string `json:"why"`
 }
 
 // GapOf returns what a node lacks to serve a group as this balancer does.

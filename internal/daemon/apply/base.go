@@ -1,10 +1,6 @@
 package apply
 
-import (
-	"maps"
-
-	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
-)
+import "github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
 
 // An editor that was left open writes an old text back and leaves no trace of that. So the version that a file is based on is
 // found from its settings: a file that has nothing of what the last versions changed was begun before them.
@@ -17,48 +13,46 @@ type facts = map[string]string
 
 // ancestry is how a file stands to the history.
 type ancestry struct {
-	base   rollout.Version
-	lacks  []rollout.Version // later versions whose changes it would undo, the oldest first
-	edited bool              // it differs from base
+	base  rollout.Version
+	lacks []rollout.Version // later versions whose changes it would undo, the oldest first
 }
 
-// findBase returns the version that a file is based on. read returns the settings of a version, or nil if they are not known.
-// The file is known to have had the version with the ID had, and no later one; had may be empty.
-func findBase(file facts, versions []rollout.Version, read func(rollout.Version) facts, had string) (found ancestry) {
+// findBase returns the version that a file is based on. read returns the settings of a version, or nil if they are not
+// known.
+func findBase(file facts, versions []rollout.Version, read func(rollout.Version) facts) (found ancestry) {
 	if len(versions) < 2 {
 		return found
 	}
 	head := read(versions[len(versions)-1])
-	changedBy := map[string]int{} // the last version that has changed each fact
+	changedBy := map[string]int{} // the index of the last version that has changed each fact
 	most, misses, later := 0, 0, head
-	for i := len(versions) - 2; i >= 0 && misses < maxMisses && later != nil && versions[i+1].ID != had; i-- {
+	for i := len(versions) - 2; i >= 0 && misses < maxMisses; i-- {
 		base := read(versions[i])
-		if base == nil {
+		if base == nil || head == nil {
 			break
 		}
 		for _, fact := range differing(base, later) {
 			changedBy[fact] = max(changedBy[fact], i+1)
 		}
 		later = base
-		has, lacks, total := map[int]int{}, map[int]int{}, 0
+
+		has, lacks, total := map[int]int{}, map[int]int{}, 0 // of each later version's changes
 		for _, fact := range differing(base, head) {
-			switch by := changedBy[fact]; {
-			case file[fact] == head[fact]:
-				has[by]++
-			case file[fact] == base[fact], had != "":
-				lacks[by]++
+			switch file[fact] {
+			case head[fact]:
+				has[changedBy[fact]]++
+			case base[fact]:
+				lacks[changedBy[fact]]++
 				total++
 			}
 		}
-		plausible := true
-		for by, n := range has { // a few facts may agree by chance, such as the pool of two new rules
-			plausible = plausible && n < lacks[by]
+		if hasMostOfOne(has, lacks) {
+			misses++
+			continue
 		}
-		if misses++; plausible {
-			misses = 0
-		}
-		if plausible && total > most {
-			most, found = total, ancestry{base: versions[i], edited: !maps.Equal(file, base)}
+		misses = 0
+		if total > most {
+			most, found = total, ancestry{base: versions[i]}
 			for by := i + 1; by < len(versions); by++ {
 				if lacks[by] > 0 {
 					found.lacks = append(found.lacks, versions[by])
@@ -67,6 +61,17 @@ func findBase(file facts, versions []rollout.Version, read func(rollout.Version)
 		}
 	}
 	return found
+}
+
+// hasMostOfOne reports whether a file has at least half of the changes of some version, and so was begun after it. A few
+// facts may agree by chance, such as the pool of two new rules.
+func hasMostOfOne(has, lacks map[int]int) bool {
+	for version, n := range has {
+		if n >= lacks[version] {
+			return true
+		}
+	}
+	return false
 }
 
 // differing returns the facts that are not the same in both.

@@ -123,23 +123,28 @@ func (o *outline) poolsChangedBy(key string) (pools []string) {
 	return pools
 }
 
+// byHandError refuses a change that an operator may make on each balancer instead.
+type byHandError string
+
+func (e byHandError) Error() string { return string(e) }
+
 // compatible says why a balancer with o and one with next could not work together, as they must while the version is on its
 // way.
 func (o *outline) compatible(next *outline) error {
 	const byHand = "; change it by hand on each balancer"
 	switch was, is := o.cluster, next.cluster; {
 	case !is.Apply:
-		return errors.New("the new configuration lacks apply = true in [cluster], so it could not be undone; add that line, or turn it off by hand on each balancer")
+		return byHandError("the new configuration lacks apply = true in [cluster], so it could not be undone; add that line, or turn it off by hand on each balancer")
 	case was.AdvertPort != is.AdvertPort:
-		return errors.New("with another advert_port the balancers would not hear each other meanwhile" + byHand)
+		return byHandError("with another advert_port the balancers would not hear each other meanwhile" + byHand)
 	case !was.Voters.Overlaps(is.Voters):
 		return errors.New("the old and the new voters could each elect a balancer meanwhile; add or remove one voter with each apply")
 	case o.socket != next.socket:
-		return errors.New("with another control socket the command would lose the balancer" + byHand)
+		return byHandError("with another control socket the command would lose the balancer" + byHand)
 	case !hasKey(is.BalancerKeys, was.BalancerKeys[0]) || !hasKey(was.BalancerKeys, is.BalancerKeys[0]):
 		return errors.New("with this balancer key the balancers would not trust each other meanwhile; apply three times: add the new key below the old one, move it to the top, remove the old one")
 	case (len(was.GossipKeys) == 0) != (len(is.GossipKeys) == 0):
-		return errors.New("members with and without a gossip key do not hear each other" + byHand)
+		return byHandError("members with and without a gossip key do not hear each other" + byHand)
 	}
 	for _, v := range next.vips {
 		if i := slices.IndexFunc(o.vips, func(old config.VIP) bool { return old.Address == v.Address }); i >= 0 && o.vips[i].Group != v.Group {

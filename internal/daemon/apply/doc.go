@@ -1,5 +1,5 @@
 // Package apply rolls a configuration out to all balancers: it is both ends of 'tandem apply'. Package rollout decides,
-// and this package gives it files, sockets and a clock.
+// package accepted keeps the operator's draft apart, and this package gives them files, sockets and a clock.
 //
 // The applier ([Run]) is a child of the keeper that exists only if the configuration says apply = true. It has no
 // capability, but runs as the keeper's user, since it writes the configuration. So the other children cannot reach it:
@@ -9,9 +9,8 @@
 //
 // What it stores is in one directory beside the configuration:
 //
-//	tandem.toml.applied/ledger.json    the history, and what is under way
-//	tandem.toml.applied/versions/      the files of each version, by their sum
-//	tandem.toml.applied/copies.json    which files are covered by copies (config.Copies)
-//	tandem.toml.applied/copies/        those copies
-//	tandem.toml.applied/merge/         the texts of two versions, for an operator whose file was refused as stale
+//	tandem.toml.applied/ledger.json   the history, and what is under way
+//	tandem.toml.applied/versions/     the files of each version, by their sum
+//	tandem.toml.applied/copies*       the accepted configuration
+//	tandem.toml.applied/merge/        the texts of two versions, for an operator whose file was refused as stale
 package apply

@@ -3,6 +3,7 @@ package apply
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,7 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
-	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
@@ -28,14 +29,6 @@ const (
 func (*process) Now() time.Time { return time.Now() }
 
 func (p *process) InEffect() string { return p.effect.Load().sum }
-
-func (p *process) OnDisk() string {
-	cfg, err := config.Load(p.path)
-	if err != nil || cfg.Bundle() == nil {
-		return ""
-	}
-	return cfg.Bundle().Sum()
-}
 
 func (p *process) Bundle(sum string) ([]byte, error) {
 	if e := p.effect.Load(); e.sum == sum {
@@ -61,8 +54,12 @@ func (p *process) check(bundle []byte) (next *outline, r rollout.Report, err err
 		return nil, r, err
 	}
 	step, retired := p.keyStep(now.outline, next)
-	if err := cmp.Or(retired, now.compatible(next), p.writable()); err != nil {
-		return nil, r, err
+	if retired != nil {
+		return nil, r, retired
+	}
+	if err := cmp.Or(now.compatible(next), p.writable()); err != nil {
+		_, byHand := errors.AsType[byHandError](err)
+		return nil, rollout.Report{ByHand: byHand}, err
 	}
 	tried, err := p.order(func(id uint64) ipc.Message { return &ipc.TryVersion{ID: id, Bundle: bundle} })
 	if err != nil {
@@ -70,10 +67,9 @@ func (p *process) check(bundle []byte) (next *outline, r rollout.Report, err err
 	}
 	r = now.compare(next)
 	r.Refusals, r.Reroutes = now.summary.Refusals(next.summary), reroutes(now.routes, next.routes)
-	in := Installation{Path: p.path}
-	in.Bundle, _ = decodeBundle(bundle) // both have been decoded before
-	in.Over, _ = decodeBundle(now.bundle)
-	r.Taken, r.Edits, r.Keys = tried.Taken, in.Edits(), step
+	r.CutLists = now.summary.CutLists(next.summary)
+	b, _ := decodeBundle(bundle) // it has been decoded before
+	r.Taken, r.Edits, r.Keys = tried.Taken, p.edits(b), step
 	return next, r, nil
 }
 
@@ -96,15 +92,26 @@ func (p *process) Compare(sum string, bundle []byte) (rollout.Report, error) {
 	return from.compare(to), nil
 }
 
-func (p *process) Install(w rollout.Want) error {
+func (p *process) Accept(w rollout.Want, failure string) error {
 	if bundle, err := p.Bundle(w.Sum); err == nil {
 		next, _ := outlineOf(bundle, p.path, p.overrides) // without it, all groups count as staying
-		p.installed.Store(next)
+		p.next.Store(next)
 	}
-	return p.install(w, func(path, as string) { // no command may be there to say it
-		p.log.Warn("a file with contents that were never applied is replaced", "file", path, "kept_as", as)
-		p.keeper.Send(&ipc.VersionEvent{Entry: &status.Entry{Kind: timeline.KindReload, Subject: path, To: "replaced", Detail: "its contents were never applied, and are kept as " + as}})
-	})
+	return p.store.Accept(w, failure)
+}
+
+func (p *process) Adopt() error { return p.adopt(p.effect.Load().bundle) }
+
+func (p *process) UpdateDraft() error {
+	kept, err := p.updateDraft()
+	for _, path := range kept { // no command may be there to say it
+		as := path + accepted.KeptSuffix
+		p.log.Warn("a file with contents that no version has is replaced", "file", path, "kept_as", as)
+		p.keeper.Send(&ipc.VersionEvent{Entry: &status.Entry{
+			Kind: timeline.KindReload, Subject: path, To: "replaced", Detail: "no version has its contents, so they are kept as " + as,
+		}})
+	}
+	return err
 }
 
 func (p *process) Reload() error {
@@ -137,7 +144,7 @@ func (p *process) Health() rollout.Health {
 	if err != nil {
 		return rollout.Health{}
 	}
-	h := healthOf(&st, e.outline, cmp.Or(p.installed.Load(), e.outline), age)
+	h := healthOf(&st, e.outline, cmp.Or(p.next.Load(), e.outline), age)
 	h.Previous = e.previous
 	return h
 }
@@ -170,7 +177,7 @@ func (p *process) Publish(s rollout.State) {
 
 func (p *process) Record(e rollout.Event) {
 	v := e.Version
-	p.log.Info("a version of the configuration is "+e.What, "version", v.Number, "user", v.User, "on", v.Node, "why", e.Why)
+	p.log.Info("a version of the configuration is "+string(e.What), "version", v.Number, "user", v.User, "on", v.Node, "why", e.Why)
 	if e.Echo {
 		return
 	}
@@ -191,6 +198,6 @@ func (p *process) Record(e rollout.Event) {
 		subject += fmt.Sprintf(" version %d", v.Number)
 	}
 	p.keeper.Send(&ipc.VersionEvent{Entry: &status.Entry{
-		Kind: timeline.KindReload, Subject: subject, To: e.What, Who: v.User, Detail: detail,
+		Kind: timeline.KindReload, Subject: subject, To: string(e.What), Who: v.User, Detail: detail,
 	}})
 }

@@ -109,7 +109,7 @@ func TestABalancerThatDoesNotStartGoesBackWithItsPresentKeys(t *testing.T) {
 	}
 	for balancer, confirmBy := range map[string]time.Time{"ba": {}, "b": time.Now()} {
 		p, before, tried := newPlace(t), keyed("old ü?.key", "o", "ba"), keyed("new.key", "n", "b")
-		p.install(Installation{Bundle: tried})
+		p.install(tried)
 		s := store{p.path}
 		data, _ := json.Marshal(before)
 		sum, err := s.Keep(data)

@@ -12,7 +12,6 @@ import (
 	"net/netip"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -41,9 +40,9 @@ type process struct {
 	keeper *ipc.Conn
 	due    chan struct{} // a step should be taken now
 
-	start     atomic.Pointer[ipc.ApplierStart]
-	effect    atomic.Pointer[inEffect]
-	installed atomic.Pointer[outline] // the last configuration that this process has put on the disk
+	start  atomic.Pointer[ipc.ApplierStart]
+	effect atomic.Pointer[inEffect]
+	next   atomic.Pointer[outline] // the last configuration that this process has accepted
 
 	// These are set by the first ipc.ApplierStart.
 	store
@@ -86,6 +85,7 @@ func Run(f *os.File, _ *slog.LevelVar, log *slog.Logger) error {
 		switch m := m.(type) {
 		case *ipc.InEffect:
 			if p.start.Load() != nil {
+				defer p.wake()
 				return p.use(m.Bundle)
 			}
 			first = m.Bundle
@@ -132,7 +132,7 @@ func Run(f *os.File, _ *slog.LevelVar, log *slog.Logger) error {
 
 // begin reads what is stored, and starts the work.
 func (p *process) begin(g *errgroup.Group, m *ipc.ApplierStart, bundle []byte) error {
-	p.path = config.Resolve(m.File, filepath.Base(m.File))
+	p.path = config.Absolute(m.File)
 	if err := json.Unmarshal(m.Overrides, &p.overrides); err != nil {
 		return err
 	}

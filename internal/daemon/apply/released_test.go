@@ -2,6 +2,7 @@ package apply
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
 	"github.com/tandem-lb/tandem/internal/test/pinned"
 )
@@ -50,11 +52,13 @@ func TestReleasedVersionsOpenWholeAndSurviveARollback(t *testing.T) {
 		if got := p.loaded(); got != l.Line.Head().Sum {
 			t.Errorf("%s: a start reads the files %s, want those of %+v", release, got, l.Line.Head())
 		}
-		copies, err := config.ReadCopies(p.path)
-		if err != nil || len(copies) != 1 {
+		copies, err := accepted.Read(p.path)
+		if err != nil || len(copies.Copies) != 1 {
 			t.Fatalf("%s: %+v, %v", release, copies, err)
 		}
-		if err := errors.Join(s.Save(&l), copies.Write(p.path)); err != nil {
+		rewritten, err := json.MarshalIndent(copies, "", "  ")
+		p.write(copies.Path(), string(rewritten))
+		if err := errors.Join(err, s.Save(&l)); err != nil {
 			t.Fatal(err)
 		}
 		for _, name := range []string{"tandem.toml.applied/ledger.json", "tandem.toml.applied/copies.json"} {
@@ -65,7 +69,8 @@ func TestReleasedVersionsOpenWholeAndSurviveARollback(t *testing.T) {
 			}
 		}
 		for _, v := range l.Line.Versions {
-			if err := s.Install(rollout.Want{Sum: v.Sum}); err != nil || p.loaded() != v.Sum {
+			err := s.Accept(rollout.Want{Sum: v.Sum}, "")
+			if p.updateDraft(); err != nil || p.loaded() != v.Sum {
 				t.Errorf("%s: version %d cannot be put back: %v", release, v.Number, err)
 			}
 		}

@@ -46,13 +46,19 @@ func edited(words string) *config.Bundle {
 	return b
 }
 
-// add makes a version. who is "ann" for her own file on lb2, "ann@lb1", "bob", or "rollback".
+// add makes a version. who is "ann" for her own file on lb2. Other users work on lb1, and "|" follows one who uses a pipe.
 func (h *history) add(who string, b *config.Bundle) {
 	n := len(h.line.Versions) + 1
 	v := rollout.Version{Number: n, ID: fmt.Sprint(n), Sum: b.Sum(), User: strings.TrimSuffix(who, "@lb1"), Node: "lb1", File: h.path, Time: time.Now().Add(-time.Hour)}
 	switch who {
 	case "ann":
 		v.Node = "lb2"
+	case "ann's program":
+		v.User, v.Node, v.File = "ann", "lb2", h.in("removed.toml")
+	case "ann|", "bob|":
+		v.User, v.File = who[:3], "/dev/stdin"
+	case "ann's rollback":
+		v.User, v.Rollback = "ann", true
 	case "rollback":
 		v.Rollback = true
 	}
@@ -77,7 +83,7 @@ func (h *history) apply(file string, b *config.Bundle) string {
 }
 
 func TestAFileThatLacksTheWorkOfOthersIsRefused(t *testing.T) {
-	const own, link, fresh, old = "own", "link", "fresh", "old"
+	const own, link, copied, pipe = "own", "link", "copied", "pipe"
 	for _, c := range []struct{ name, versions, kind, file, want string }{
 		{"an editor was left open", "bob: port=81", own, "log=warn", "is based on version 1, and would undo version 2, by bob on lb1"},
 		{"the same user on another balancer", "ann@lb1: port=81", own, "log=warn", "is based on version 1"},
@@ -86,10 +92,16 @@ func TestAFileThatLacksTheWorkOfOthersIsRefused(t *testing.T) {
 		{"several versions", "bob: port=81; bob: port=81 retries=5; bob: port=81 retries=5 backend=2", own, "port=81 log=warn", "is based on version 2, and would undo version 3, by bob on lb1, and version 4"},
 		{"behind a rollback", "bob: port=81; bob: port=81 port=82; rollback: port=81", own, "log=warn", "is based on version 1, and would undo version 2"},
 		{"a link", "bob: port=81", link, "log=warn", "is based on version 1"},
-		{"a link with another value", "bob: retries=5", link, "retries=6", "is based on version 1"},
+		{"a link with another value", "bob: retries=5", link, "retries=6", "would undo what a later version has changed"},
 		{"a link that was only touched", "bob: port=81", link, "", "is based on version 1"},
-		{"a copy of another user's", "bob: port=81", fresh, "log=warn", "is based on version 1"},
-		{"a file from before the version", "ann@lb1: port=81", old, "log=warn", "is based on version 1"},
+		{"a copy of another user's", "bob: port=81", copied, "log=warn", "is based on version 1"},
+		{"a copy of the same user's", "ann@lb1: port=81", copied, "log=warn", "is based on version 1"},
+		{"an unchanged copy", "bob: port=81", copied, "", "is based on version 1"},
+		{"an unchanged copy, put back", "bob: port=81", own, "", "is based on version 1"},
+		{"a pipe", "bob: port=81", pipe, "", "is based on version 1"},
+		{"a pipe after the same user's edit", "ann: port=81", pipe, "", "is based on version 1"},
+		{"a pipe after a colleague's", "bob|: port=81", pipe, "", "is based on version 1"},
+		{"a colleague's rollback", "ann: port=81; rollback: ", own, "port=81 log=warn", "is based on version 2"},
 
 		{"up to date", "bob: port=81", own, "port=81 log=warn", ""},
 		{"a link after a pull", "bob: port=81", link, "port=81 log=warn", ""},
@@ -97,9 +109,9 @@ func TestAFileThatLacksTheWorkOfOthersIsRefused(t *testing.T) {
 		{"something older is removed", "bob: port=81 port=82; bob: port=81 port=82 retries=5", own, "retries=5 log=warn", ""},
 		{"a part is removed", "bob: port=81 port=82", own, "port=81 log=warn", ""},
 		{"her own work", "ann: port=81", own, "log=warn", ""},
-		{"only the way back", "bob: port=81", own, "", "this undoes version 2, by bob on lb1"},
-		{"a second try after a rollback", "ann: port=81; rollback: ", own, "port=81 log=warn", "this undoes version 3, by rollback on lb1"},
-		{"a program writes a file for each version", "ann@lb1: port=81", fresh, "log=warn", "this undoes version 2, by ann on lb1"},
+		{"a second try after her rollback", "ann: port=81; ann's rollback: ", own, "port=81 log=warn", "this undoes version 3, by ann on lb1"},
+		{"her own pipe, on any balancer", "ann|: port=81", pipe, "", ""},
+		{"a program writes a file for each version", "ann's program: port=81", copied, "log=warn", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			h := newHistory(t)
@@ -113,21 +125,22 @@ func TestAFileThatLacksTheWorkOfOthersIsRefused(t *testing.T) {
 			file, b := h.path, edited(c.file)
 			switch c.kind {
 			case link:
+				h.install(edited(""))
+				os.Remove(h.path)
 				h.write(filepath.Join(h.outside, "git.toml"), string(edited("").Text))
 				if err := os.Symlink(filepath.Join(h.outside, "git.toml"), h.path); err != nil {
 					t.Fatal(err)
 				}
-				h.install(Installation{Bundle: last})
-			case fresh, old:
+				h.install(last)
+			case copied:
 				file = filepath.Join(h.outside, "mine.toml")
 			}
-			if h.write(file, string(b.Text)); c.kind == old {
-				if err := os.Chtimes(file, time.Time{}, time.Now().Add(-2*time.Hour)); err != nil {
-					t.Fatal(err)
-				}
+			h.write(file, string(b.Text)+"# saved\n")
+			if b.Text = append(b.Text, "# saved\n"...); c.kind == pipe {
+				file = "/dev/stdin"
 			}
 			got := h.apply(file, b)
-			if refused := strings.HasPrefix(c.want, "is based"); refused && !strings.Contains(got, "refused: "+file+" "+c.want) || !refused && got != c.want {
+			if refused := strings.HasPrefix(c.want, "is based") || strings.HasPrefix(c.want, "would"); refused && !strings.Contains(got, "refused: "+file+" "+c.want) || !refused && got != c.want {
 				t.Errorf("%q, want %q", got, c.want)
 			}
 		})
@@ -153,27 +166,29 @@ func TestTheCommandOfARefusalMergesBothEdits(t *testing.T) {
 	}
 }
 
-func TestTwoSavedEditsAreMergedByTheCommandOfTheRefusal(t *testing.T) {
+func TestAListThatTwoBalancersAddToIsMergedByTheCommandOfTheRefusal(t *testing.T) {
 	if _, err := exec.LookPath("git"); err != nil {
 		testenv.Missing(t, "git: apt-get install git")
 	}
 	h := newHistory(t)
-	h.add("bob", edited(""))
-	merge := func(own, theirs string) (bool, string) {
-		bundle, _ := json.Marshal(edited(own))
-		return h.review().Merge(h.path)(bundle, "lb1", edited("").Sum(), string(edited(theirs).Text))
+	with := func(page string) *config.Bundle {
+		b := version("any", "a.html")
+		b.Files["a.html"] = config.File{Data: []byte(page)}
+		return b
 	}
-	h.write(h.path, string(edited("log=warn").Text))
-	_, how := merge("log=warn", "port=81")
-	_, command, _ := strings.Cut(how, "\n    ")
-	if out, err := exec.Command("sh", "-c", command).CombinedOutput(); err != nil {
+	h.install(with("a\nb\n"))
+	h.write(h.in("a.html"), "a\nb\nmine\n")
+	if edits := (store{h.path}).edits(with("theirs\na\nb\n")); len(edits) != 1 || edits[0] != (rollout.Edit{Path: h.in("a.html")}) {
+		t.Errorf("the colleague is told of %+v", edits)
+	}
+	h.install(with("theirs\na\nb\n"))
+	_, command, _ := strings.Cut(h.apply(h.path, with("a\nb\nmine\n")), "\n    ")
+	if out, err := exec.Command("sh", "-c", rollout.FirstLine(command)).CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", command, err, out)
 	}
-	h.has(h.path, string(edited("port=81 log=warn").Text))
-	for theirs, want := range map[string]bool{"port=81": true, "port=81 retries=5": false, "log=debug": false, "": false, "log=nonsense": false} {
-		if merged, _ := merge("port=81 log=warn", theirs); merged != want {
-			t.Errorf("the edit %q counts as merged: %v", theirs, merged)
-		}
+	const both = "theirs\na\nb\nmine\n"
+	if h.has(h.in("a.html"), both); h.apply(h.path, with(both)) != "" {
+		t.Error("the merged file is not accepted")
 	}
 }
 
@@ -198,7 +213,8 @@ func TestARollbackKeepsOnlyRenewalsAndWarnsOfWhatHasExpired(t *testing.T) {
 		{"an older one", with("new", -2, "a.example.com"), false},
 	} {
 		h := newHistory(t)
-		bundle, sum, renewed, err := h.review().Renew(old, c.current)
+		restored, err := h.review().Restore(Older{})(old, c.current)
+		bundle, sum, renewed := restored.Bundle, restored.Sum, restored.Certificates
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -214,26 +230,6 @@ func TestARollbackKeepsOnlyRenewalsAndWarnsOfWhatHasExpired(t *testing.T) {
 	}
 }
 
-func TestEditsThatWereOnlySavedAreNamedAndNoneIsOverwritten(t *testing.T) {
-	p := newPlace(t)
-	was := version("0", "a.html")
-	p.install(Installation{Bundle: was})
-	for _, text := range []string{"1", "2"} {
-		in := Installation{Path: p.path, Bundle: version(text, "a.html"), Over: was}
-		if edits := in.Edits(); edits != nil {
-			t.Errorf("before any edit: %v", edits)
-		}
-		p.write(p.path, "edit "+text)
-		if edits := in.Edits(); len(edits) != 1 || edits[0] != (rollout.Edit{Path: p.path, Main: true, KeptAs: p.path + keptSuffix, Text: "edit " + text}) {
-			t.Errorf("%+v", edits)
-		}
-		p.install(in)
-		was = in.Bundle
-	}
-	p.has(p.path+keptSuffix, "edit 2")
-	p.has(p.path+keptSuffix+".1", "edit 1")
-}
-
 // certbot has renewed a certificate while no version named it.
 func TestARollbackDoesNotHideARenewalThatOnlyTheDiskHas(t *testing.T) {
 	h := newHistory(t)
@@ -246,24 +242,20 @@ func TestARollbackDoesNotHideARenewalThatOnlyTheDiskHas(t *testing.T) {
 		return b
 	}
 	old, renewed, without := with(30), with(90), version("without")
-	h.install(Installation{Bundle: without})
+	h.install(without)
 	h.write(chain, string(renewed.Files[chain].Data))
 	h.write(key, string(renewed.Files[key].Data))
 
 	was, _ := json.Marshal(old)
 	is, _ := json.Marshal(without)
-	if _, sum, names, err := h.review().Renew(was, is); err != nil || sum != renewed.Sum() {
-		t.Errorf("a rollback on this balancer keeps %q: %v", names, err)
+	if r, err := h.review().Restore(Older{})(was, is); err != nil || r.Sum != renewed.Sum() {
+		t.Errorf("a rollback on this balancer keeps %q: %v", r.Certificates, err)
 	}
-	if _, sum, names, err := h.review().Renew(was, was); err != nil || sum != old.Sum() {
-		t.Errorf("a rollback replaces the certificate in effect by %q: %v", names, err)
+	if r, err := h.review().Restore(Older{})(was, was); err != nil || r.Sum != old.Sum() {
+		t.Errorf("a rollback replaces the certificate in effect by %q: %v", r.Certificates, err)
 	}
 
-	in := Installation{Path: h.path, Bundle: old, Over: without} // a rollback on a balancer that lacks the renewal
-	if edits := in.Edits(); len(edits) != 1 || edits[0].Path != chain {
-		t.Errorf("it is told of %+v", edits)
-	}
-	h.install(in)
+	h.install(old) // a rollback on a balancer that lacks the renewal
 	if b, notes, err := config.Collect(h.path, h.path); err != nil || b.Sum() != renewed.Sum() {
 		t.Errorf("the next apply does not bring the renewal: %q, %v", notes, err)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
@@ -19,7 +20,7 @@ import (
 // storeFormat is that of the ledger and of the versions.
 const storeFormat = 1
 
-// store keeps the ledger and the versions of the configuration at path. It writes nothing before the first version.
+// store keeps the ledger and the versions of the configuration at path.
 type store struct{ path string }
 
 type storedLedger struct {
@@ -64,7 +65,7 @@ func (s store) writable() error {
 }
 
 func (s store) makeDirs() error {
-	return errors.Join(makeDir(config.AppliedDir(s.path), 0o711), makeDir(s.versionsDir(), 0o700))
+	return errors.Join(statefile.MakeDir(config.AppliedDir(s.path), 0o711), statefile.MakeDir(s.versionsDir(), 0o700))
 }
 
 // Save stores the ledger, and removes the versions that it no longer names.
@@ -77,7 +78,7 @@ func (s store) Save(l *rollout.Ledger) error {
 		err = statefile.Replace(s.ledgerFile(), data, 0o600)
 	}
 	if err == nil {
-		_ = removeOthers(s.versionsDir(), l.Sums()) // the next time will do
+		_ = statefile.RemoveOthers(s.versionsDir(), l.Sums()) // the next time will do
 	}
 	return err
 }
@@ -112,20 +113,6 @@ func (s store) files(sum string) ([]byte, *config.Bundle, error) {
 	return data, b, nil
 }
 
-// Install puts a stored version where a start reads it.
-func (s store) Install(w rollout.Want) error { return s.install(w, nil) }
-
-// install is Install with an Installation.Kept.
-func (s store) install(w rollout.Want, kept func(path, as string)) error {
-	_, b, err := s.files(w.Sum)
-	if err != nil {
-		return err
-	}
-	// Files of the replaced version are simply overwritten. If that version cannot be read, they are kept aside like edits.
-	_, over, _ := s.files(w.Over)
-	return Installation{Path: s.path, Bundle: b, Over: over, Rejected: w.Rejected, Kept: kept}.Run()
-}
-
 func decodeBundle(data []byte) (*config.Bundle, error) {
 	b := new(config.Bundle)
 	return b, json.Unmarshal(data, b)
@@ -134,24 +121,24 @@ func decodeBundle(data []byte) (*config.Bundle, error) {
 // Abandon is for a balancer that cannot start with the configuration at path. If that is a version on trial, Abandon puts
 // back the one before it, and returns true. The keys stay as when a running balancer goes back.
 func Abandon(path, node string, why error) (bool, error) {
-	s := store{path}
+	s := store{config.Absolute(path)}
 	l, err := s.read()
-	if err != nil || !l.Trial.OnDisk() {
+	if err != nil || l.Trial == nil || !l.Trial.Active {
 		return false, nil // the reason for which it cannot start matters more
 	}
 	held := l.Trial.Held()
-	l.Drop(node, fmt.Sprintf("%s did not start with it: %s", node, rollout.FirstLine(why.Error())), true, time.Now())
-	if cfg, err := config.Load(path); err == nil && cfg.Bundle() != nil {
+	l.Drop(fmt.Sprintf("%s did not start with it: %s", node, rollout.FirstLine(why.Error())), true, time.Now())
+	if cfg, err := config.LoadView(path, accepted.Only); err == nil && cfg.Bundle() != nil {
 		present := keyFilesOf(cfg.Bundle(), cfg.KeyFiles())
 		if !held {
 			present.balancer = nil
 		}
-		if sum, err := s.withKeys(l.Want.Sum, present); err == nil { // otherwise Save or Install fails, too
+		if sum, err := s.withKeys(l.Want.Sum, present); err == nil { // otherwise Save or Accept fails, too
 			l.GoBackTo(sum)
 		}
 	}
 	if err := s.Save(&l); err != nil {
 		return false, err
 	}
-	return true, s.Install(*l.Want)
+	return true, s.Accept(*l.Want, l.Dropped.Why)
 }

@@ -85,7 +85,7 @@ func readMessage(r io.Reader, into any) error {
 
 func exchange(conn net.Conn, q rollout.Request, into any) error {
 	limit := shortCall
-	if q.Bundle != nil || q.Op == rollout.OpFetch || q.Disk {
+	if q.Bundle != nil || q.Op == rollout.OpFetch {
 		limit = longCall
 	}
 	conn.SetDeadline(time.Now().Add(limit))

@@ -108,7 +108,7 @@ func TestFilesTravelEncryptedAndOnlyToHoldersOfTheKey(t *testing.T) {
 	}
 }
 
-// No request makes the applier panic, or write anything but its own directory.
+// No request makes the applier panic, or write anything but its own directory and the files in effect.
 func FuzzRequests(f *testing.F) {
 	b := version("other")
 	bundle, _ := json.Marshal(b)
@@ -135,7 +135,7 @@ func FuzzRequests(f *testing.F) {
 		}
 		p := idle(t)
 		p.node.Handle(q)
-		if all, _ := os.ReadDir(filepath.Dir(p.path)); len(all) > 1 || len(all) == 1 && all[0].Name() != "tandem.toml.applied" {
+		if all, _ := os.ReadDir(filepath.Dir(p.path)); len(all) != 3 || (place{t: t, path: p.path}).loaded() != p.InEffect() {
 			t.Errorf("it has written %v", all)
 		}
 	})

@@ -163,9 +163,12 @@ func (p *Process) runRemoteCommand(ctx context.Context, what, who string) (api.R
 	if strings.HasPrefix(what, cmdFault) {
 		return done(p.runRemoteFault(ctx, what))
 	}
+	for options, command := range reloadCommands {
+		if what == command {
+			return p.reload(ctx, "", options)
+		}
+	}
 	switch what {
-	case cmdReload, cmdReloadDryRun:
-		return p.reload(ctx, "", what == cmdReloadDryRun)
 	case cmdReloadProxy:
 		return done(p.replaceProxy(ctx, ""))
 	case cmdMaintOn, cmdMaintOnForce, cmdMaintOff:

@@ -66,7 +66,13 @@ func redactStatus(s *status.Status) {
 			d.What = []string{withheld}
 		}
 	})
-	s.Config.File = copied(s.Config.File, func(f *status.File) { withhold(&f.Error) })
+	s.Config.File = copied(s.Config.File, func(f *status.File) {
+		withhold(&f.Error)
+		f.Ignored = mapped(f.Ignored, func(e *status.Edit) {
+			withhold(&e.Why)
+			e.Accepted = "" // its name is a digest of the contents
+		})
+	})
 	s.Config.Applied = copied(s.Config.Applied, func(a *status.Applied) {
 		if a.Trouble != "" {
 			a.Trouble = "The applied configuration of " + s.Node + " needs an operator: " + withheld

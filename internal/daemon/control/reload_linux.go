@@ -152,17 +152,26 @@ func (p *Process) recordReload(m *ipc.Reloaded) {
 	p.timeline.Record(e)
 }
 
+var reloadCommands = map[api.ReloadOptions]string{
+	{}:                          cmdReload,
+	{DryRun: true}:              cmdReloadDryRun,
+	{Force: true}:               cmdReloadForce,
+	{DryRun: true, Force: true}: cmdReloadDryRunForce,
+}
+
 // reload makes the keeper load its configuration again, or sends the command to another balancer.
-func (p *Process) reload(ctx context.Context, node string, dryRun bool) (api.Reload, error) {
+func (p *Process) reload(ctx context.Context, node string, options api.ReloadOptions) (api.Reload, error) {
 	if there, err := p.isRemote(node); there || err != nil {
 		if err != nil {
 			return api.Reload{}, err
 		}
-		return p.forward(ctx, node, map[bool]string{true: cmdReloadDryRun, false: cmdReload}[dryRun])
+		return p.forward(ctx, node, reloadCommands[options])
 	}
 	ask := func() (api.Reload, error) {
-		o, err := p.commands.run(ctx, func(id uint64) ipc.Message { return &ipc.Reload{ID: id, DryRun: dryRun} })
-		if err == nil && dryRun {
+		o, err := p.commands.run(ctx, func(id uint64) ipc.Message {
+			return &ipc.Reload{ID: id, DryRun: options.DryRun, Force: options.Force}
+		})
+		if err == nil && options.DryRun {
 			err = p.gossipKeys().CheckFile(membership.Fingerprints(o.GossipKeys))
 		}
 		if err != nil {
@@ -170,11 +179,11 @@ func (p *Process) reload(ctx context.Context, node string, dryRun bool) (api.Rel
 		}
 		return api.Reload{Message: o.Message, Changes: append([]status.Change{}, o.Changes...)}, nil
 	}
-	if dryRun {
+	if options.DryRun {
 		return ask()
 	}
 	var out api.Reload
-	_, err := p.audited(ctx, cmdReload, "", func() (api.Done, error) {
+	_, err := p.audited(ctx, reloadCommands[options], "", func() (api.Done, error) {
 		var err error
 		out, err = ask()
 		return api.Done{Message: out.Message}, err

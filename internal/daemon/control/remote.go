@@ -42,12 +42,14 @@ type remoteCommand struct {
 
 // All remote commands, as an operator types them.
 const (
-	cmdReload       = "reload"
-	cmdReloadDryRun = "reload --dry-run"
-	cmdReloadProxy  = "reload --proxy"
-	cmdMaintOn      = "maint on"
-	cmdMaintOnForce = "maint on --force"
-	cmdMaintOff     = "maint off"
+	cmdReload            = "reload"
+	cmdReloadDryRun      = "reload --dry-run"
+	cmdReloadForce       = "reload --force"
+	cmdReloadDryRunForce = "reload --dry-run --force"
+	cmdReloadProxy       = "reload --proxy"
+	cmdMaintOn           = "maint on"
+	cmdMaintOnForce      = "maint on --force"
+	cmdMaintOff          = "maint off"
 )
 
 // commandResult is the response. Exactly one field is set.

@@ -26,6 +26,7 @@ import (
 type Reload struct {
 	ID     uint64 `json:"id"`
 	DryRun bool   `json:"dry_run,omitempty"` // only report what would change
+	Force  bool   `json:"force,omitempty"`   // also load refused edits, and lists that look cut off
 
 	// Running is the config.Bundle in effect. With it, only the tables that never need a restart are reloaded. Only the
 	// applier may set it.

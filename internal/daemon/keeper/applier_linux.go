@@ -17,7 +17,7 @@ import (
 
 // A separate process takes part in 'tandem apply' (package apply), if the configuration allows it. The keeper tells it
 // which files are in effect and where the peers are, and hands it their connections. It reloads or restarts when that
-// process has put other files on the disk.
+// process has accepted other files.
 const (
 	applierName = "applier"
 	// compareLimit is how long after its start a balancer waits for the comparison of its version with its peers'.
@@ -31,6 +31,7 @@ var ErrRestart = errors.New("the configuration has changed, and needs a restart"
 type applier struct {
 	children.Process
 	running  bool // the process is kept alive
+	forgot   bool // the accepted configuration is forgotten, since there is no process to keep it up to date
 	links    int
 	sent     ipc.ApplierStart
 	inEffect *ipc.Encoded // what it was last told
@@ -50,6 +51,14 @@ func (l *loop) reconcileApplier() {
 	a, r := &l.applier, l.reloads
 	wanted := r.InEffect().Bundle != nil && r.Source() != nil
 	l.peers.SetApplies(wanted)
+	if source := r.Source(); source != nil && !wanted && !a.running && !a.forgot {
+		l.goBackground(func(context.Context) {
+			if err := config.ForgetAccepted(source.File); err != nil {
+				l.log.Warn("a start may fall back on the configuration that was last applied", "err", err)
+			}
+		})
+	}
+	a.forgot = !wanted && !a.running
 	switch {
 	case wanted && !a.running:
 		a.running, a.Child = true, children.New(applierName, children.KeepersUser(), l.log)

@@ -314,7 +314,7 @@ func (l *loop) handle(ev event) {
 	case announced:
 		l.transitions.announced(ev)
 	case reloadRequested:
-		l.reloads.Request(0, false)
+		l.reloads.Request(ipc.Reload{})
 	case logReopenRequested:
 		l.reopenLog()
 	case logOpened:

@@ -90,7 +90,7 @@ func (l *loop) childMessage(ev children.Message) {
 	case *ipc.CheckFile:
 		l.reloads.CheckFile(m.ID)
 	case *ipc.Reload:
-		l.reloads.Request(m.ID, m.DryRun)
+		l.reloads.Request(*m)
 	default:
 		l.reloads.Message(supervise.ControlName, m)
 	}

@@ -27,7 +27,7 @@ func imports(list string) (all []string) {
 
 var parts = []part{
 	{"cmd/tandem", imports(`sys/netlist sys/program daemon/keeper daemon/keeper/children daemon/keeper/reload daemon/control daemon/proxy daemon/runner daemon/acme daemon/bgp daemon/ipc
-		daemon/apply daemon/apply/rollout
+		daemon/apply daemon/apply/rollout config/accepted
 		agent agent/witness admin/api admin/diagnose admin/status admin/web config config/settings hook hook/template lab lbcore/route tools/demo tools/doctor
 		tools/display tools/doctor/collect tools/setup tools/shortname tools/rehearse tools/importer tools/importer/draft tools/importer/report tools/compare tools/webapp tools/color sys/profile
 		admin/timeline sys/container sys/textfile`), "flags and exit codes only: it starts what internal packages do"},
@@ -63,7 +63,7 @@ var parts = []part{
 	{"internal/daemon/keeper/peers", imports("sys/hostnet sys/cursor election sys/rawudp daemon/keeper/arrival daemon/ipc forward forward/handover forward/dsr sys/alarm admin/status"), "carries messages between keepers, and does not act on them"},
 	{"internal/daemon/keeper/reach", imports("sys/hostnet sys/nft forward/segment vip config/settings admin/status"), "tries the hosts with probes, and knows of the election only who is active"},
 	{"internal/daemon/keeper/readiness", nil, "pure: the verdict depends only on the facts"},
-	{"internal/daemon/keeper/reload", imports("sys/mount sys/program daemon/keeper/children daemon/keeper/readiness daemon/keeper/supervise daemon/ipc vip config config/settings admin/status"), "reads the file and changes the processes; the keeper changes itself"},
+	{"internal/daemon/keeper/reload", imports("sys/mount sys/program daemon/keeper/children daemon/keeper/readiness daemon/keeper/supervise daemon/ipc vip config config/accepted config/settings admin/status"), "reads the file and changes the processes; the keeper changes itself"},
 	{"internal/daemon/keeper/supervise", imports("daemon/keeper/children daemon/keeper/listen daemon/keeper/readiness daemon/ipc config config/settings admin/status sys/profile"), "owns the proxies, control and the runners, and knows nothing of the election"},
 	{"internal/daemon/control", imports(`membership config/settings daemon/ipc admin/status admin/api admin/diagnose admin/web admin/metrics admin/timeline admin/haproxyapi
 		daemon/control/overrides daemon/control/programs daemon/control/limits daemon/control/recorder daemon/control/labels daemon/control/history daemon/control/alerts
@@ -78,7 +78,7 @@ var parts = []part{
 	{"internal/daemon/proxy", imports("daemon/proxy/udp agent/syslog lbcore lbcore/check lbcore/route config/settings admin/status daemon/ipc"), "the process that clients talk to knows nothing else"},
 	{"internal/daemon/proxy/udp", nil, "relays datagrams; its caller picks the backends"},
 	{"internal/daemon/apply/rollout", nil, "decides; files, sockets and the clock are passed in"},
-	{"internal/daemon/apply", imports("daemon/apply/rollout daemon/ipc config config/settings lbcore/route sys/lazyregexp admin/api admin/diagnose admin/status admin/timeline sys/keytls membership"), "writes the configuration; it asks the keeper for all that needs rights, and membership how keys are named"},
+	{"internal/daemon/apply", imports("daemon/apply/rollout daemon/ipc config config/accepted config/settings lbcore/route sys/lazyregexp admin/api admin/diagnose admin/status admin/timeline sys/keytls membership"), "writes the configuration; it asks the keeper for all that needs rights, and membership how keys are named"},
 	{"internal/daemon/acme", imports("config/settings admin/status daemon/ipc sys/keytls"), "holds the keys of certificates and talks to strangers, so it knows only what to order"},
 	{"internal/daemon/runner", imports("daemon/ipc hook hook/template config/settings"), "runs hooks and templates as their own user, and knows only what to run"},
 	{"internal/daemon/bgp", imports("daemon/ipc config/settings admin/status"), "talks to routers without any right, and knows only which VIPs to announce"},
@@ -104,7 +104,8 @@ var parts = []part{
 	{"internal/discovery/traefik", imports("config/settings lbcore/route lbcore/password"), "pure: labels mean the same to agents and to all balancers"},
 	{"internal/discovery/consul", imports("discovery config/settings admin/status"), "a source"},
 
-	{"internal/config", imports("sys/mount election sys/iproute sys/netlist sys/textfile sys/lazyregexp config/settings lbcore/route lbcore/check lbcore/option lbcore/password"), "values are checked by the code that will use them"},
+	{"internal/config/accepted", nil, "keeps files, and does not know what they mean"},
+	{"internal/config", imports("config/accepted sys/mount election sys/iproute sys/netlist sys/textfile sys/lazyregexp config/settings lbcore/route lbcore/check lbcore/option lbcore/password"), "values are checked by the code that will use them"},
 	{"internal/config/settings", imports("lbcore/route lbcore/check lbcore/option"), "what the processes are told; rules, checks and options are passed as they are"},
 
 	{"internal/admin/status", nil, "the same between processes, on the control socket and in the metrics"},

@@ -95,8 +95,7 @@ func (s *Setup) install(files enroll.Files) error {
 	if _, err := b.Parse(s.path(configName)); err != nil {
 		return err
 	}
-	comments, _ := os.ReadFile(s.path(configName))
-	if err := (apply.Installation{Path: s.path(configName), Bundle: b, Over: &config.Bundle{Text: comments}}).Run(); err != nil {
+	if err := apply.Install(s.path(configName), b); err != nil {
 		return err
 	}
 	mode := fs.FileMode(0o644)

@@ -65,11 +65,8 @@ type Order struct {
 
 	// Review, if it is set, looks at the files before they are applied. Its error refuses them, unless they are forced.
 	Review func(bundle []byte, history Line) error
-	// Merge, if it is set, compares the files with a configuration that was edited on a node, from the files with the sum base.
-	// It says whether they have all of that edit, and if not, how to merge it.
-	Merge func(bundle []byte, node, base, edit string) (merged bool, how string)
-	// Renew, if it is set, gives the files of a rollback the certificates that have been renewed since. It names these.
-	Renew func(old, current []byte) (bundle []byte, sum string, renewed []string, err error)
+	// Restore, if it is set, gives the files of a rollback those of the current files that must not go back.
+	Restore func(old, current []byte) (Restored, error)
 }
 
 func (o Order) review(bundle []byte, history Line) error {
@@ -82,7 +79,7 @@ func (o Order) review(bundle []byte, history Line) error {
 // Result is what a command has done.
 type Result struct {
 	Message   string    `json:"message"`
-	Changed   bool      `json:"changed"` // files were replaced, or would be
+	Changed   bool      `json:"changed"` // other files are in effect, or would be
 	Version   int       `json:"version,omitempty"`
 	ConfirmBy time.Time `json:"confirm_by,omitzero"`
 	Balancers []Plan    `json:"balancers"`
@@ -144,39 +141,79 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+	return c.rollOut(before, o)
+}
+
+// Amend rolls out the files in effect with a change, such as a renewed certificate. o has no files.
+func (c *Coordinator) Amend(o Order, change func(bundle []byte) (_ []byte, sum string, _ error)) (Result, error) {
+	before, err := c.survey(o) // first, since the files in effect may change while it waits
+	if err != nil {
+		return Result{}, err
+	}
+	amended := func(sum string) ([]byte, string, error) {
+		files, err := c.Files(sum)
+		if err != nil {
+			return nil, "", err
+		}
+		return change(files)
+	}
+	own := before[c.Self]
+	if o.Bundle, o.Sum, err = amended(own.InEffect); err != nil {
+		return Result{}, c.refuse(o, err)
+	}
+	head := own.Line.Head()
+	for _, node := range c.Nodes {
+		if head.Sum == "" || own.HasNewest() || before[node].InEffect == own.InEffect || o.Force {
+			continue
+		}
+		if _, sum, err := amended(head.Sum); err != nil || sum != o.Sum {
+			return Result{}, c.refuse(o, fmt.Errorf("%s was changed by hand, and %s would get that change, too; "+
+				"first run 'tandem apply' or 'tandem rollback'", c.Self, node))
+		}
+	}
+	return c.rollOut(before, o)
+}
+
+// rollOut applies a version to balancers that are at rest.
+func (c *Coordinator) rollOut(before answers, o Order) (Result, error) {
 	if c.allHave(before, o.Sum) {
 		n := before[c.Self].Line.Head().Number
-		return Result{Version: n, Message: fmt.Sprintf("nothing changes: this is version %d, which is in effect on %s", n, c.names())}, nil
+		message := fmt.Sprintf("nothing changes: this is version %d, which is in effect on %s", n, c.names())
+		return Result{Version: n, Message: message}, nil
 	}
 	checked, err := c.callAll(Request{Op: OpCheck, Bundle: o.Bundle})
 	if err != nil {
+		if checked.findFault() {
+			c.setAside(o, err)
+		}
 		return Result{}, c.refuse(o, err)
 	}
 	r := c.show(before, checked, o.Sum)
-	err = errors.Join(c.objection(before, o.Sum), o.review(o.Bundle, before[c.Self].Line), c.unapplied(before, checked, o), c.harm(before, checked, r), c.refusedByClients(checked, o),
-		c.deadEnds(before, checked, o))
-	if !o.Force && (err != nil || o.DryRun) { // whoever considers --force must know this, too
-		err = errors.Join(err, c.foresee(before, r))
-	}
-	if err != nil && !o.Force {
+	if err := c.objections(before, checked, r, o); err != nil {
 		return r, c.refuse(o, err)
 	}
 	c.sayEdits(checked)
 	if o.Confirm > 0 && checked[c.Self].Report.Keys != "" {
 		c.Note("the changed keys stay, even if this version is not confirmed")
 	}
+
 	line := c.nextLine(before, r, o)
-	if r.Version = line.Head().Number; o.DryRun {
-		r.Message = fmt.Sprintf("this would be version %d, and passes the check on %s; nothing has changed", r.Version, c.names())
+	r.Version = line.Head().Number
+	if o.DryRun {
+		r.Message = fmt.Sprintf("this would be version %d, and passes the check on %s; nothing has changed",
+			r.Version, c.names())
 		return r, nil
 	}
 	t := c.newAttempt(o.ID, o.Force, before, checked)
 	if err := t.run(o, line); err != nil {
-		return r, fmt.Errorf("%w\n%s", err, t.undo(FirstLine(err.Error())))
+		outcome := t.undo(FirstLine(err.Error()))
+		c.setAside(o, err)
+		return r, fmt.Errorf("%w\n%s", err, outcome)
 	}
 	if o.Confirm > 0 {
 		r.ConfirmBy = c.Now().Add(o.Confirm)
-		r.Message = fmt.Sprintf("version %d is in effect on %s, and is undone in %v unless you run 'tandem confirm'", r.Version, c.names(), o.Confirm)
+		r.Message = fmt.Sprintf("version %d is in effect on %s, and is undone in %v unless you run 'tandem confirm'",
+			r.Version, c.names(), o.Confirm)
 		return r, nil
 	}
 	r.Message, err = c.commit(line.Head())
@@ -185,11 +222,11 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 
 func (c *Coordinator) names() string { return strings.Join(c.Nodes, ", ") }
 
-// allHave says whether the files with this sum are the newest version, in effect and on the disk everywhere.
+// allHave says whether the files with this sum are the newest version, and in effect everywhere.
 func (c *Coordinator) allHave(all answers, sum string) bool {
 	head := all[c.Self].Line.Head()
 	for _, a := range all {
-		if a.Line.Head().ID != head.ID || a.InEffect != sum || a.OnDisk != sum {
+		if a.Line.Head().ID != head.ID || a.InEffect != sum {
 			return false
 		}
 	}
@@ -206,7 +243,7 @@ func (c *Coordinator) show(before, checked answers, sum string) (r Result) {
 			p.Changes = []string{"~ comments, layout, or the settings of other balancers"}
 			p.headings = p.Changes
 		}
-		r.Balancers, r.Changed = append(r.Balancers, p), r.Changed || was.InEffect != sum || was.OnDisk != sum
+		r.Balancers, r.Changed = append(r.Balancers, p), r.Changed || was.InEffect != sum
 		alike = alike && slices.Equal(p.Changes, r.Balancers[0].Changes)
 	}
 	for _, p := range r.Balancers {

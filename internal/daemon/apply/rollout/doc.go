@@ -18,25 +18,18 @@
 //  3. Lines that have parted, and changes by hand, are reported and never overwritten without an operator. A balancer
 //     that has no line yet has changed no version, so rule 2 holds for it.
 //
+// A balancer reloads and restarts with the files that it has accepted, and never with the operator's draft ([Disk]).
 // Keys only go forward: whenever stored files take effect, they get the present key files ([Keys]).
 //
-// Rare cases of an apply or a rollback:
+// Rare cases:
 //
-//   - A balancer that loses power during an apply has the old files or the new ones, never a mixture. The others roll
-//     back unless the apply had succeeded. They also roll back 20 s after the command is killed.
 //   - A rebuilt balancer with an edited file waits for the next apply if the others were changed by hand since the
 //     newest version.
-//   - A certificate counts as renewed if its replacement in the same file lasts longer, covers all its names, and is
-//     valid for clients. A rollback looks for the renewal of a certificate that is no longer in use only on the
-//     balancer where it runs.
-//   - After a rollback or an apply from elsewhere brings an older certificate, reloads read the copy. Touching the
-//     original file and applying switches back to it.
+//   - A rollback looks for the renewal of a certificate that is no longer in use only on the balancer where it runs.
 //   - If a rollback needs a restart, [[vip]], [node], [cluster], [bgp], [control] and [proxy] return only with the
 //     restart, as does all that depends on them.
 //   - A failed apply keeps a new gossip key, but undoes a step of the balancer key. A returning balancer that has
 //     missed a step of 'tandem keys' restarts to take the keys.
-//   - A user's own earlier version never blocks that user's apply from the same file, or from a newer file whose name
-//     was not applied before.
 //   - A recorded command is refused after the receiver restarts, after two minutes, or after 12 s if it is a manual
 //     setting, a change of keys or an event.
 //

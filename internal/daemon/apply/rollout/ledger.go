@@ -60,7 +60,10 @@ func (l Line) Parted(other Line) bool { return !other.Has(l.Head().ID) && !l.Has
 
 // with returns the line with one more version.
 func (l Line) with(v Version) Line {
-	return Line{last(append(slices.Clone(l.Versions), v), MaxVersions), last(append(slices.Clone(l.Known), v.ID), maxKnown)}
+	return Line{
+		Versions: last(append(slices.Clone(l.Versions), v), MaxVersions),
+		Known:    last(append(slices.Clone(l.Known), v.ID), maxKnown),
+	}
 }
 
 // overruling returns the line as one that has come past all of other.
@@ -89,7 +92,7 @@ type Trial struct {
 	Line      Line      `json:"line"`   // after the commit; the version is its head
 	Before    string    `json:"before"` // the sum of what was in effect
 	Active    bool      `json:"active,omitempty"`
-	Edited    bool      `json:"edited,omitempty"`  // its files were on the disk already, so a start would use them
+	Edited    bool      `json:"edited,omitempty"`  // part of the format, but not used
 	Force     bool      `json:"force,omitempty"`   // restart even if no other balancer can take over
 	Follows   bool      `json:"follows,omitempty"` // a peer has committed it, so it needs no coordinator
 	ConfirmBy time.Time `json:"confirm_by,omitzero"`
@@ -103,18 +106,16 @@ func (t *Trial) ID() string {
 	return t.Line.Head().ID
 }
 
-// OnDisk says whether a start may read the files of the trial.
-func (t *Trial) OnDisk() bool { return t != nil && (t.Active || t.Edited) }
-
 // Held says whether all balancers have served with the version, which now waits for its confirmation.
 func (t *Trial) Held() bool { return t != nil && !t.ConfirmBy.IsZero() }
 
-// Want says which files must be put on the disk and into effect. It is stored before the first file is touched.
+// Want says which files must be accepted and put into effect. It is stored before the first file is touched.
 type Want struct {
 	Sum string `json:"sum"`
-	// Over is the sum of the files that are replaced. Any other content that is overwritten must be kept aside.
+	// Over is the sum of the trial's files, on the way back from a trial.
 	Over string `json:"over,omitempty"`
-	// Rejected says that Over was this balancer's own proposal, which its operator will want to correct.
+	// Rejected says that this trial has failed, so that its operator will want to correct the draft. Otherwise the
+	// trial has served, and was not confirmed.
 	Rejected bool `json:"rejected,omitempty"`
 	// Restart says that a reload is not enough, although the settings would allow one.
 	Restart bool `json:"restart,omitempty"`
@@ -130,6 +131,9 @@ type Dropped struct {
 	Version *Version `json:"version,omitempty"` // nil if an older Tandem has dropped it
 	Back    string   `json:"back,omitempty"`    // if set, the sum of what was in effect before, with the present keys
 }
+
+// atRest reports whether no version is on its way to the balancer, or back.
+func (l *Ledger) atRest() bool { return l.Trial == nil && l.Want == nil }
 
 // GoesBack says whether the balancer is on its way back from the version that it has dropped.
 func (l *Ledger) GoesBack() bool {
@@ -155,9 +159,6 @@ func (l *Ledger) activate() {
 	t := *l.Trial
 	t.Active = true
 	l.Trial, l.Want = &t, &Want{Sum: t.Line.Head().Sum}
-	if t.Line.Holds(t.Before) {
-		l.Want.Over = t.Before
-	}
 }
 
 // commit makes the trial the newest version.
@@ -168,13 +169,13 @@ func (l *Ledger) commit() {
 	l.Line, l.Trial = l.Trial.Line, nil
 }
 
-// Drop gives up the trial of the balancer called self, and wants back what was in effect before it.
-func (l *Ledger) Drop(self, why string, failed bool, now time.Time) {
+// Drop gives up the trial, and wants back what was in effect before it.
+func (l *Ledger) Drop(why string, failed bool, now time.Time) {
 	t := l.Trial
 	v := t.Line.Head()
 	l.Trial, l.Dropped = nil, Dropped{ID: v.ID, Why: why, At: now, Failed: failed, Version: &v}
-	if t.OnDisk() {
-		l.Want = &Want{Sum: t.Before, Over: v.Sum, Rejected: v.Node == self && !t.Follows}
+	if t.Active {
+		l.Want = &Want{Sum: t.Before, Over: v.Sum, Rejected: !t.Held()}
 	}
 }
 

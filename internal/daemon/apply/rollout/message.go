@@ -14,16 +14,17 @@ type Op string
 
 // The requests, with the fields of [Request] that each one uses.
 const (
-	OpInfo     Op = "info"     // Health, Disk; ID says that the coordinator of this trial is still there
-	OpFetch    Op = "fetch"    // Sum; with Keys, the files get the present keys, and the response has their Sum
-	OpCheck    Op = "check"    // Bundle; with Sum, only the difference to those files
-	OpBegin    Op = "begin"    // Bundle, Line, Force; ID and Sum are the head and the files in effect that were seen
-	OpActivate Op = "activate" // ID
-	OpHold     Op = "hold"     // ID, For
-	OpCommit   Op = "commit"   // ID
-	OpAbort    Op = "abort"    // ID, Why
-	OpRefused  Op = "refused"  // User, Why: a command has refused some files, which is only recorded
-	OpHurry    Op = "hurry"    // a restart that is under way cuts its connections
+	OpInfo     Op = "info"      // Health; ID says that the coordinator of this trial is still there
+	OpFetch    Op = "fetch"     // Sum; with Keys, the files get the present keys, and the response has their Sum
+	OpCheck    Op = "check"     // Bundle; with Sum, only the difference to those files
+	OpBegin    Op = "begin"     // Bundle, Line, Force; ID and Sum are the head and the files in effect that were seen
+	OpActivate Op = "activate"  // ID
+	OpHold     Op = "hold"      // ID, For
+	OpCommit   Op = "commit"    // ID
+	OpAbort    Op = "abort"     // ID, Why
+	OpRefused  Op = "refused"   // User, Why: a command has refused some files, which is only recorded
+	OpSetAside Op = "set-aside" // Bundle, Why: see [Disk.SetAside]
+	OpHurry    Op = "hurry"     // a restart that is under way cuts its connections
 )
 
 // Request is a question or an order to a balancer.
@@ -38,7 +39,7 @@ type Request struct {
 	User   string          `json:"user,omitempty"`
 	Force  bool            `json:"force,omitempty"`
 	Health bool            `json:"health,omitempty"`
-	Disk   bool            `json:"disk,omitempty"`
+	Disk   bool            `json:"disk,omitempty"` // not used
 	Keys   bool            `json:"keys,omitempty"`
 }
 
@@ -47,7 +48,7 @@ type Response struct {
 	Ledger
 	Node     string          `json:"node"`
 	InEffect string          `json:"in_effect"`         // the sum of the files
-	OnDisk   string          `json:"on_disk,omitempty"` // the sum of what a start would read
+	OnDisk   string          `json:"on_disk,omitempty"` // the same
 	Restart  Turn            `json:"restart,omitempty"`
 	Wait     Wait            `json:"wait,omitzero"` // comes with Health
 	Health   Health          `json:"health,omitzero"`
@@ -67,8 +68,8 @@ type Turn string
 
 // Balancers restart one at a time.
 const (
-	Waits Turn = "waits"
-	Goes  Turn = "goes"
+	Queued     Turn = "waits"
+	Restarting Turn = "goes"
 )
 
 // Wait is what holds up a restart.
@@ -153,15 +154,20 @@ type Report struct {
 	Taken map[netip.Addr]string `json:"taken,omitempty"` // the MACs of hosts that answer for its new VIPs
 	Edits []Edit                `json:"edits,omitempty"`
 
-	Refusals []string `json:"refusals,omitempty"` // why clients would refuse its certificates
+	Refusals []string `json:"refusals,omitempty"`  // why clients would refuse its certificates
+	CutLists []string `json:"cut_lists,omitempty"` // which files of networks look like failed downloads
+
+	// ByHand comes with an error. It says that the version may be sound, but must be loaded by hand.
+	ByHand bool `json:"by_hand,omitempty"`
 }
 
-// Edit is a file that somebody has saved and not applied, and that a version would replace.
+// Edit is a file that somebody has saved and not applied, and that a version changes as well.
 type Edit struct {
 	Path   string `json:"path"`
-	Main   bool   `json:"main,omitempty"`    // it is the configuration, and not a file that this names
-	KeptAs string `json:"kept_as,omitempty"` // empty: it stays where it is, and a copy is used in its place
+	KeptAs string `json:"kept_as,omitempty"` // empty: it stays where it is, and is set aside
 
-	Text    string `json:"text,omitempty"`    // of the configuration
-	Renewed bool   `json:"renewed,omitempty"` // it is a renewal of the version's certificate, and the next apply there takes it
+	// These are not used.
+	Main    bool   `json:"main,omitempty"`
+	Text    string `json:"text,omitempty"`
+	Renewed bool   `json:"renewed,omitempty"`
 }

@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,6 +11,40 @@ import (
 
 // These are the reasons for which a command changes nothing, unless it is forced.
 
+// objections returns them for a version that has passed each balancer's check. It sets the operator's edits aside if
+// the fault lies in them. One that only cannot be rolled out now can still be loaded by hand.
+func (c *Coordinator) objections(before, checked answers, r Result, o Order) error {
+	faults := errors.Join(o.review(o.Bundle, before[c.Self].Line), c.refusedByClients(checked, o),
+		cutLists(checked, o), c.deadEnds(before, checked, o))
+	if o.Force {
+		return nil
+	}
+	if faults != nil {
+		c.setAside(o, faults)
+	}
+	err := errors.Join(c.unknownChange(before, o.Sum), faults, c.harm(before, checked, r))
+	if err != nil || o.DryRun { // whoever considers --force must know this, too
+		err = errors.Join(err, c.foresee(before, r))
+	}
+	return err
+}
+
+// findFault reports whether a balancer's check has found something wrong with a version.
+func (checked answers) findFault() bool {
+	for _, a := range checked {
+		if a.Error != "" && !a.Report.ByHand {
+			return true
+		}
+	}
+	return false
+}
+
+// setAside keeps a restart of this balancer from loading the files of an order.
+func (c *Coordinator) setAside(o Order, why error) {
+	// The command fails in any case, and the status shows what a restart would load.
+	_, _ = c.Call(c.Self, Request{Op: OpSetAside, Bundle: o.Bundle, Why: FirstLine(why.Error())})
+}
+
 // refuse ends a command before it has changed anything. The timeline gets the reason, since nobody reads the output of a
 // renewal's hook.
 func (c *Coordinator) refuse(o Order, why error) error {
@@ -21,8 +54,8 @@ func (c *Coordinator) refuse(o Order, why error) error {
 	return fmt.Errorf("%w\nnothing has changed", why)
 }
 
-// objection says why a version from this balancer would overwrite what its operator may not know.
-func (c *Coordinator) objection(all answers, sum string) error {
+// unknownChange says why a version from this balancer would overwrite what its operator may not know.
+func (c *Coordinator) unknownChange(all answers, sum string) error {
 	own := all[c.Self]
 	for _, node := range c.Nodes {
 		switch a := all[node]; {
@@ -41,61 +74,29 @@ func (c *Coordinator) objection(all answers, sum string) error {
 	return nil
 }
 
-// unapplied refuses to replace a configuration that somebody is working on at another balancer. Only an ordinary apply is
-// refused: a rollback or a renewed certificate cannot wait for a colleague. An edit that the new version includes is not lost.
-func (c *Coordinator) unapplied(all, checked answers, o Order) (err error) {
-	for _, node := range c.Nodes {
-		for _, e := range checked[node].Report.Edits {
-			if !e.Main || node == c.Self || o.Note != "" {
-				continue
-			}
-			merged, how := false, ""
-			if o.Merge != nil && e.Text != "" {
-				merged, how = o.Merge(o.Bundle, node, all[node].InEffect, e.Text)
-			}
-			if !merged {
-				err = errors.Join(err, fmt.Errorf("%s on %s has an edit that is not applied; 'tandem apply --dry-run' there shows it\n%s\nor use --force, after which %s",
-					e.Path, node, cmp.Or(how, "put both edits into one of the files, take the other edit back, and apply that file"), e.fate()))
-			}
-		}
-	}
-	return err
-}
-
 // sayEdits says what becomes of the files that were saved and not applied.
 func (c *Coordinator) sayEdits(checked answers) {
 	for _, node := range c.Nodes {
 		for _, e := range checked[node].Report.Edits {
-			if e.Renewed {
-				c.Note(fmt.Sprintf("%s on %s has a newer certificate than this version; run 'tandem apply' there afterwards", e.Path, node))
-				continue
+			fate := "it stays as it is, and needs this change before it can be applied"
+			if e.KeptAs != "" {
+				fate = "it is kept as " + e.KeptAs
 			}
-			c.Note(fmt.Sprintf("%s on %s has contents that were never applied; %s", e.Path, node, e.fate()))
+			c.Note(fmt.Sprintf("%s on %s has an edit that is not applied; %s", e.Path, node, fate))
 		}
 	}
 }
 
-func (e Edit) fate() string {
-	if e.KeptAs == "" {
-		return "it stays as it is, and the balancer reads a copy of the new version instead"
-	}
-	return "it is kept as " + e.KeptAs
-}
-
 // harm says what a version would do to clients.
 func (c *Coordinator) harm(all, checked answers, r Result) error {
-	return errors.Join(c.otherVIPs(all), taken(all, checked), c.mayRestart(all, r), cuts(checked), c.keyObjection(checked))
+	return errors.Join(c.otherVIPs(all), taken(all, checked), c.mayRestart(all, r), cuts(checked),
+		c.keyObjection(checked))
 }
 
 // refusedByClients objects to certificates that the clients of the present ones would refuse. A rollback only notes them,
 // since the present ones may be the mistake.
 func (c *Coordinator) refusedByClients(checked answers, o Order) error {
-	var all []string
-	for _, a := range checked {
-		all = append(all, a.Report.Refusals...)
-	}
-	slices.Sort(all)
-	all = slices.Compact(all)
+	all := checked.collect(func(r Report) []string { return r.Refusals })
 	if len(all) > 0 && !o.Force && !o.Rollback {
 		return errors.New(strings.Join(all, "\n") + "\ncorrect the files, or use --force if the clients are ready for that")
 	}
@@ -103,6 +104,24 @@ func (c *Coordinator) refusedByClients(checked answers, o Order) error {
 		c.Note(why)
 	}
 	return nil
+}
+
+// cutLists objects to files of networks that look like failed downloads. Those of a rollback have been in effect.
+func cutLists(checked answers, o Order) error {
+	all := checked.collect(func(r Report) []string { return r.CutLists })
+	if len(all) == 0 || o.Rollback {
+		return nil
+	}
+	return errors.New(strings.Join(all, "\n") + "\nfetch it again, or use --force if that is meant")
+}
+
+// collect returns the different lines of one field in all reports, sorted.
+func (checked answers) collect(field func(Report) []string) (all []string) {
+	for _, a := range checked {
+		all = append(all, field(a.Report)...)
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
 // otherVIPs refuses to overwrite a balancer that shares no VIP with this one. One of the two may be a clone of the other.

@@ -44,3 +44,42 @@ func TestAVersionThatLeavesNoSpareIsUndoneWithTheReason(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// An operator who is told to restart by hand must get the edit with that restart.
+func TestOnlyAnEditThatIsAtFaultIsSetAside(t *testing.T) {
+	for bundle, loads := range map[string]bool{
+		"bad-lb1": false, "bad-lb2": false, "cut": false, "empty": false, "busy-lb1": false, "manual": true, "nat": true,
+	} {
+		w := newWorld(t, 2)
+		lb1 := w.machines[0]
+		lb1.disk = bundle
+		w.refused(0, bundle, "")
+		lb1.cut()
+		if lb1.start(); (lb1.inEffect == bundle) != loads {
+			t.Errorf("after the refusal of %q, a start has %q", bundle, lb1.inEffect)
+		}
+	}
+}
+
+func TestAnAmendmentSpreadsNoChangeByHand(t *testing.T) {
+	w := newWorld(t, 2)
+	renew := func() error {
+		_, err := w.command(0, func(c *Coordinator) (Result, error) {
+			return c.Amend(w.newOrder(""), func(bundle []byte) ([]byte, string, error) {
+				text, _, _ := strings.Cut(string(bundle), "+")
+				return []byte(text + "+new"), text + "+new", nil
+			})
+		})
+		return err
+	}
+	w.mustApply(0, "second+old")
+	w.machines[0].edit("edited+old")
+	if err := renew(); err == nil || !strings.Contains(err.Error(), "lb1 was changed by hand") {
+		t.Errorf("after a reload of an edit: %v", err)
+	}
+	w.machines[0].edit("second+new")
+	if err := renew(); err != nil {
+		t.Errorf("after a reload of the certificate: %v", err)
+	}
+	w.allHave("second+new")
+}

@@ -77,7 +77,10 @@ func (h Health) worseRoutes(before Health, report Report, excused []string) (all
 	withNew := slices.Concat(excused, report.NewPools)
 	for _, r := range report.Reroutes {
 		was, _ := before.lossAt(r.From, nil)
-		is, pool := h.lossAt(r.To, map[bool][]string{false: excused, true: withNew}[r.Added])
+		is, pool := h.lossAt(r.To, excused)
+		if r.Added {
+			is, pool = h.lossAt(r.To, withNew)
+		}
 		if is > was && len(all) < shownChecks && !slices.Contains(all, h.describe(r, pool)) {
 			all = append(all, h.describe(r, pool))
 		}

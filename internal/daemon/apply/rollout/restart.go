@@ -14,11 +14,66 @@ import (
 // spareWait is how long a balancer waits for another one that can take over without loss, before it restarts.
 const spareWait = 30 * time.Second
 
+// restartInTurn restarts this balancer if no other one does, and if its clients are served meanwhile. Backups go first.
+func (n *Node) restartInTurn(t *Trial) error {
+	n.setTurn(Queued)
+	own, peers := n.host.Health(), n.askPeers(Request{Op: OpInfo, Health: true})
+	if first := n.restartsFirst(own, peers); first != "" {
+		n.way.waitsFrom = time.Time{}
+		n.waitFor("the restart of " + first)
+		return nil
+	}
+	if n.way.waitsFrom.IsZero() {
+		n.way.waitsFrom = n.host.Now()
+	}
+
+	// A trial fails if its restart would interrupt the service. The way back only waits for a while.
+	forced, mayFail := t != nil && t.Force, t != nil && !t.Force
+	switch what := obstacle(own, peers, n.way.want.Sum); {
+	case what == "", forced && len(peers) == 0:
+	case n.host.Now().Sub(n.way.waitsFrom) < spareWait:
+		n.waitFor(what)
+		return nil
+	case mayFail && own.Active && !own.Spare:
+		return errors.New("it must restart, and no other balancer can take over" + whyUnfit(peers))
+	case mayFail && own.Needed:
+		return errors.New("it must restart, and without its vote no balancer has a majority; bring the other voters back")
+	}
+
+	// It claims its turn before it looks at the others for the last time, so two never restart together.
+	n.setTurn(Restarting)
+	others := n.askPeers(Request{Op: OpInfo})
+	if len(others) < len(peers) || slices.ContainsFunc(others, func(p Response) bool { return p.Restart == Restarting }) {
+		n.setTurn(Queued)
+		return nil
+	}
+	return n.restart(mayFail && own.Active)
+}
+
+// restart orders the restart, unless other files are wanted by now.
+func (n *Node) restart(ifClientsFollow bool) error {
+	n.mu.Lock()
+	n.leaving, n.leftAt, n.waits = n.ledger.Want == n.way.want, n.host.Now(), ""
+	n.mu.Unlock()
+	if !n.leaving {
+		return nil
+	}
+	err := n.host.Restart(ifClientsFollow)
+	if err != nil && !errors.Is(err, ErrEnding) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.leaving = false
+	}
+	return err
+}
+
 // askPeers asks all peers, and remembers which of them are changing their configuration.
 func (n *Node) askPeers(q Request) []Response {
 	peers, now := n.host.Ask(q), n.host.Now()
 	for _, p := range peers {
-		if delete(n.changing, p.Node); p.Trial != nil || p.Want != nil {
+		if p.atRest() {
+			delete(n.changing, p.Node)
+		} else {
 			n.changing[p.Node] = now
 		}
 	}
@@ -26,12 +81,15 @@ func (n *Node) askPeers(q Request) []Response {
 	return peers
 }
 
-// before returns a peer that restarts before this balancer, or "". One that has fallen silent in the middle of a change
-// counts as restarting, although its last adverts may still make it look fit.
-func (n *Node) before(own Health, peers []Response) string {
+// restartsFirst returns a peer that restarts before this balancer, or "". One that has fallen silent in the middle of a
+// change counts as restarting, although its last adverts may still make it look fit.
+func (n *Node) restartsFirst(own Health, peers []Response) string {
 	for _, p := range peers {
-		first := own.Active && !p.Health.Active || own.Active == p.Health.Active && p.Node < n.name
-		if p.Restart == Goes || p.Restart == Waits && first {
+		isAhead := p.Node < n.name
+		if own.Active != p.Health.Active {
+			isAhead = own.Active
+		}
+		if p.Restart == Restarting || p.Restart == Queued && isAhead {
 			return p.Node
 		}
 	}
@@ -71,50 +129,6 @@ func whyUnfit(peers []Response) string {
 		}
 	}
 	return b.String()
-}
-
-// restartInTurn restarts this balancer if no other one does, and if its clients are served meanwhile. Backups go first.
-// A balancer says that it goes before it looks at the others for the last time, so two never go together.
-func (n *Node) restartInTurn(t *Trial) error {
-	n.setTurn(Waits)
-	own, peers := n.host.Health(), n.askPeers(Request{Op: OpInfo, Health: true})
-	if first := n.before(own, peers); first != "" {
-		n.waitsFrom = time.Time{}
-		n.waitFor("the restart of " + first)
-		return nil
-	}
-	if n.waitsFrom.IsZero() {
-		n.waitsFrom = n.host.Now()
-	}
-	switch forced, what := t != nil && t.Force, obstacle(own, peers, n.installed.Sum); {
-	case what == "", forced && len(peers) == 0:
-	case n.host.Now().Sub(n.waitsFrom) < spareWait:
-		n.waitFor(what)
-		return nil
-	case t != nil && !forced && own.Active && !own.Spare: // going back is not refused
-		return errors.New("it must restart, and no other balancer can take over" + whyUnfit(peers))
-	case t != nil && !forced && own.Needed:
-		return errors.New("it must restart, and without its vote no balancer has a majority; bring the other voters back")
-	}
-	n.setTurn(Goes)
-	others := n.askPeers(Request{Op: OpInfo})
-	if len(others) < len(peers) || slices.ContainsFunc(others, func(p Response) bool { return p.Restart == Goes }) {
-		n.setTurn(Waits)
-		return nil
-	}
-	n.mu.Lock()
-	n.leaving, n.leftAt, n.waits = n.ledger.Want == n.installed, n.host.Now(), ""
-	n.mu.Unlock()
-	if !n.leaving {
-		return nil
-	}
-	err := n.host.Restart(t != nil && !t.Force && own.Active) // going back is not refused
-	if err != nil && !errors.Is(err, ErrEnding) {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		n.leaving = false
-	}
-	return err
 }
 
 func (n *Node) setTurn(t Turn) {

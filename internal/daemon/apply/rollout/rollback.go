@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // Rollback applies an earlier version again, as a new one. Number 0 undoes the version that waits for a confirmation, or
@@ -45,21 +46,29 @@ func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	if number == 0 && back.Sum == present && (stays.renewed != nil || stays.keys) {
-		why := fmt.Sprintf("the last change has only %v, which a rollback keeps", stays)
-		if stays.renewed != nil {
-			why += "\n'tandem rollback --old-certificates' brings the former certificates back"
-		}
-		for _, v := range slices.Backward(versions[:i]) {
-			if earlier, _, err := c.restore(v, current, o); err == nil && earlier.Sum != present {
-				why += fmt.Sprintf("\n'tandem rollback %d' undoes the change before it", v.Number)
-				break
-			}
-		}
-		return Result{}, errors.New(why + "\nnothing has changed")
+	if number == 0 && back.Sum == present && stays.any() {
+		return Result{}, c.nothingToUndo(stays, versions[:i], current, present, o)
 	}
 	c.sayKept(stays)
 	return c.Apply(back)
+}
+
+// nothingToUndo explains a rollback that would keep all of the last change, and names the version to go back to instead.
+func (c *Coordinator) nothingToUndo(stays Restored, earlier []Version, current []byte, present string, o Order) error {
+	why := fmt.Sprintf("the last change has only %s, which a rollback keeps", stays.kinds())
+	if stays.Certificates != nil {
+		why += "\n'tandem rollback --old-certificates' brings the former certificates back"
+	}
+	if stays.Credentials != nil {
+		why += "\n'tandem rollback --old-credentials' lets the withdrawn credentials work again"
+	}
+	for _, v := range slices.Backward(earlier) {
+		if back, _, err := c.restore(v, current, o); err == nil && back.Sum != present {
+			why += fmt.Sprintf("\n'tandem rollback %d' undoes the change before it", v.Number)
+			break
+		}
+	}
+	return errors.New(why + "\nnothing has changed")
 }
 
 // indexOf returns the index of the version with this number, or -1.
@@ -89,7 +98,7 @@ func (c *Coordinator) beforeLastChange(all answers) (int, error) {
 	own := all[c.Self]
 	head, newest := own.Line.Head(), len(own.Line.Versions)-1
 	byHand := func(a Response) bool {
-		return newest >= 0 && a.Line.Head().ID == head.ID && a.Trial == nil && a.Want == nil && !a.HasNewest()
+		return newest >= 0 && a.Line.Head().ID == head.ID && a.atRest() && !a.HasNewest()
 	}
 	explicit := fmt.Sprintf("'tandem rollback %d' there undoes all edits since that version\nnothing has changed", head.Number)
 	for _, node := range c.Nodes {
@@ -109,58 +118,76 @@ func (c *Coordinator) beforeLastChange(all answers) (int, error) {
 	return newest - 1, nil
 }
 
-// kept is what a rollback takes from the current files.
-type kept struct {
-	renewed []string // certificates
-	keys    bool
+// Restored is the files of a rollback.
+type Restored struct {
+	Bundle []byte
+	Sum    string
+
+	// These files keep their current contents.
+	Certificates []string // they have been renewed
+	Credentials  []string // they have withdrawn somebody's access
+	keys         bool
 }
 
-func (k kept) String() string {
-	switch {
-	case !k.keys:
-		return "renewed certificates"
-	case k.renewed == nil:
-		return "changed keys"
+func (r Restored) keepsFiles() bool { return r.Certificates != nil || r.Credentials != nil }
+
+func (r Restored) any() bool { return r.keepsFiles() || r.keys }
+
+func (r Restored) kinds() string {
+	var kinds []string
+	if r.Certificates != nil {
+		kinds = append(kinds, "renewed certificates")
 	}
-	return "renewed certificates or changed keys"
+	if r.Credentials != nil {
+		kinds = append(kinds, "changed credentials")
+	}
+	if r.keys {
+		kinds = append(kinds, "changed keys")
+	}
+	return strings.Join(kinds, " or ")
 }
 
 // restore returns the order that brings a version back.
-func (c *Coordinator) restore(v Version, current []byte, o Order) (_ Order, stays kept, err error) {
-	o.Rollback, o.Note = true, fmt.Sprint("rollback to ", v.Number)
-	if o.Bundle, o.Sum, err = c.fetch(Request{Op: OpFetch, Sum: v.Sum, Keys: true}); err != nil {
-		return o, stays, fmt.Errorf("the files of version %d cannot be read on %s: %w", v.Number, c.names(), err)
+func (c *Coordinator) restore(v Version, current []byte, o Order) (_ Order, r Restored, err error) {
+	if r.Bundle, r.Sum, err = c.fetch(Request{Op: OpFetch, Sum: v.Sum, Keys: true}); err != nil {
+		return o, r, fmt.Errorf("the files of version %d cannot be read on %s: %w", v.Number, c.names(), err)
 	}
-	if stays.keys = o.Sum != v.Sum; o.Renew != nil {
-		o.Bundle, o.Sum, stays.renewed, err = o.Renew(o.Bundle, current)
+	keys := r.Sum != v.Sum
+	if o.Restore != nil {
+		r, err = o.Restore(r.Bundle, current)
 	}
-	return o, stays, err
+	r.keys = keys
+	o.Bundle, o.Sum, o.Rollback, o.Note = r.Bundle, r.Sum, true, fmt.Sprint("rollback to ", v.Number)
+	return o, r, err
 }
 
-func (c *Coordinator) sayKept(k kept) {
-	if k.keys {
+func (c *Coordinator) sayKept(r Restored) {
+	if r.keys {
 		c.Note("the keys have changed since, and stay as they are")
 	}
-	for _, name := range k.renewed {
+	for _, name := range r.Certificates {
 		c.Note("the certificate in " + name + " has been renewed since, and stays; --old-certificates goes back to the old one")
+	}
+	for _, name := range r.Credentials {
+		c.Note("the credentials in " + name + " have changed since, and stay; --old-credentials goes back to the old ones")
 	}
 }
 
-// undoTrial undoes a version that waits for its confirmation. The balancers can only go back to the certificates that they had, so
-// those that have come with other changes are applied again afterwards.
+// undoTrial undoes a version that waits for its confirmation. The balancers can only go back to the files that they
+// had. So certificates and credentials that have come with other changes are applied again afterwards.
 func (c *Coordinator) undoTrial(t *Trial, all answers, current []byte, o Order) (Result, error) {
 	before := Version{Number: t.Line.Head().Number - 1, Sum: t.Before}
 	back, stays, err := c.restore(before, current, o)
-	if err != nil || back.Sum == t.Line.Head().Sum { // then the certificates are all that there is to undo
-		stays.renewed = nil
+	if err != nil || back.Sum == t.Line.Head().Sum { // then they are all that there is to undo
+		stays.Certificates, stays.Credentials = nil, nil
 	}
 	c.sayKept(stays)
-	if stays.renewed == nil {
+	if !stays.keepsFiles() {
 		files, _ := c.Files(t.Before) // giveUp reports if they are missing
 		_ = o.review(files, all[c.Self].Line)
 	}
 	r, err := c.giveUp(t, all, o)
-	if err != nil || o.DryRun || stays.renewed == nil {
+	if err != nil || o.DryRun || !stays.keepsFiles() {
 		return r, err
 	}
 	c.Say(r.Message)

@@ -66,12 +66,12 @@ func TestOpenConnectionsAreBrokenOnlyByForce(t *testing.T) {
 
 // renew takes the part of a bundle after "+" for its certificate. A later letter is a renewal.
 func renew(o *Order) {
-	o.Renew = func(old, current []byte) ([]byte, string, []string, error) {
+	o.Restore = func(old, current []byte) (Restored, error) {
 		text, was, _ := strings.Cut(string(old), "+")
 		if _, is, _ := strings.Cut(string(current), "+"); was != "" && is > was {
-			return []byte(text + "+" + is), text + "+" + is, []string{"www.pem"}, nil
+			return Restored{Bundle: []byte(text + "+" + is), Sum: text + "+" + is, Certificates: []string{"www.pem"}}, nil
 		}
-		return old, string(old), nil, nil
+		return Restored{Bundle: old, Sum: string(old)}, nil
 	}
 }
 
@@ -98,16 +98,14 @@ func TestARollbackUndoesTheOperatorsChangeAndNotTheRenewals(t *testing.T) {
 	back("good+d", 0, renew)
 }
 
-func TestAnEditOnAnotherBalancerStopsAnApplyButNoRollback(t *testing.T) {
+func TestAnEditOnAnotherBalancerIsNamedAndHoldsNothingUp(t *testing.T) {
 	w := newWorld(t, 2)
-	w.mustApply(0, "second")
 	w.machines[1].disk = "only saved"
-	w.refused(0, "third", "tandem.toml on lb2 has an edit that is not applied")
-	w.said = nil
-	if _, err := w.rollback(0, 0); err != nil || !strings.Contains(strings.Join(w.said, "\n"), "it is kept as tandem.toml.before-apply") {
-		t.Errorf("%v; it has said %q", err, w.said)
+	w.mustApply(0, "second")
+	if said := strings.Join(w.said, "\n"); !strings.Contains(said, "tandem.toml on lb2 has an edit that is not applied") {
+		t.Errorf("it has said %q", said)
 	}
-	w.allHave("first")
+	w.allHave("second")
 }
 
 // The second balancer waits for a connection, so the active one may not restart for minutes.
@@ -156,22 +154,6 @@ func TestACommandSaysThatItWaitsForAnotherChange(t *testing.T) {
 	if said := strings.Join(w.said, "\n"); !strings.Contains(said, "with --force, which cuts them") || !strings.Contains(said, "waits for 1 connection") {
 		t.Errorf("it has said %q", said)
 	}
-}
-
-func TestOfTwoSavedEditsTheOneThatIncludesTheOtherIsApplied(t *testing.T) {
-	w := newWorld(t, 2)
-	merge := func(o *Order) {
-		o.Merge = func(bundle []byte, node, base, edit string) (bool, string) {
-			return strings.Contains(string(bundle), edit), "merge " + edit + " of " + node + " since " + base
-		}
-	}
-	w.machines[0].disk, w.machines[1].disk = "ann's", "bob's"
-	if _, err := w.apply(0, "ann's", merge); err == nil || !strings.Contains(err.Error(), "merge bob's of lb2 since first") {
-		t.Errorf("the refusal: %v", err)
-	}
-	w.machines[0].disk = "ann's and bob's"
-	w.mustApply(0, "ann's and bob's", merge)
-	w.allHave("ann's and bob's")
 }
 
 func (w *world) refusesRollback(on int, says string, change ...func(*Order)) {

@@ -18,6 +18,8 @@ import (
 //	vip      needs a restart to come or go
 //	bad-lb2  fails the check on lb2
 //	busy-lb1 passes the check, and cannot be put into effect on lb1
+//	manual   can only be loaded by hand
+//	cut      has a list that looks cut off
 //	nat      breaks open connections when it comes or goes
 //	empty    leaves a pool without backends
 //	tangled  cannot be left in part, without a restart
@@ -58,7 +60,7 @@ type machine struct {
 	// On the disk.
 	ledger []byte
 	kept   map[string]bool
-	disk   string
+	disk   string // what a start reads: the accepted files, unless a test has saved others
 
 	inEffect string
 	state    State
@@ -144,7 +146,6 @@ func (m *machine) write(change func()) {
 
 func (m *machine) Now() time.Time   { return m.w.now }
 func (m *machine) InEffect() string { return m.inEffect }
-func (m *machine) OnDisk() string   { return m.disk }
 func (m *machine) Publish(s State)  { m.state = s }
 func (m *machine) Record(e Event)   { m.events = append(m.events, e) }
 
@@ -171,21 +172,38 @@ func (m *machine) Bundle(sum string) ([]byte, error) {
 	return []byte(sum), nil
 }
 
-func (m *machine) Install(w Want) error {
+func (m *machine) Accept(w Want, _ string) error {
 	if !m.kept[w.Sum] {
-		m.w.t.Fatalf("%s installs %q, which it has not kept", m.name, w.Sum)
+		m.w.t.Fatalf("%s accepts %q, which it has not kept", m.name, w.Sum)
 	}
 	m.write(func() { m.disk = w.Sum })
 	return nil
 }
 
+// Package apply has a simulation with real drafts.
+func (m *machine) Adopt() error       { return nil }
+func (m *machine) UpdateDraft() error { return nil }
+
+func (m *machine) SetAside(bundle []byte, _ string) error {
+	if m.disk == string(bundle) {
+		m.write(func() { m.disk = m.inEffect })
+	}
+	return nil
+}
+
 func (m *machine) Check(bundle []byte) (Report, error) {
+	if strings.Contains(string(bundle), "manual") {
+		return Report{ByHand: true}, errors.New("change it by hand")
+	}
 	if strings.Contains(string(bundle), "bad-"+m.name) {
 		return Report{}, errors.New("no such interface")
 	}
 	r, err := m.Compare(m.inEffect, bundle)
+	if strings.Contains(string(bundle), "cut") {
+		r.CutLists = []string{"denied.txt may be a failed download"}
+	}
 	if m.disk != m.inEffect && m.disk != string(bundle) {
-		r.Edits = []Edit{{Path: "tandem.toml", Main: true, KeptAs: "tandem.toml.before-apply", Text: m.disk}}
+		r.Edits = []Edit{{Path: "tandem.toml"}}
 	}
 	return r, err
 }

@@ -13,7 +13,7 @@ func (c *Coordinator) survey(o Order) (answers, error) {
 	start, said, waits := c.Now(), false, c.newAttempt("", false, nil, nil)
 	end, restarts := start.Add(busyWait), map[string]*restartWait{}
 	for {
-		all, err := c.callAll(Request{Op: OpInfo, Health: true, Disk: true})
+		all, err := c.callAll(Request{Op: OpInfo, Health: true})
 		if err != nil && len(restarts) == 0 {
 			return nil, err
 		}
@@ -22,7 +22,7 @@ func (c *Coordinator) survey(o Order) (answers, error) {
 			if a.Trial.Held() {
 				return nil, fmt.Errorf("version %d waits for its confirmation; first run 'tandem confirm' or 'tandem rollback'", a.Trial.Line.Head().Number)
 			}
-			if a.Trial == nil && a.Want == nil {
+			if a.atRest() {
 				continue
 			}
 			err = fmt.Errorf("%s is changing its configuration; try again when that is done", node)
@@ -31,7 +31,7 @@ func (c *Coordinator) survey(o Order) (answers, error) {
 				c.Say(node + " is still changing its configuration; this waits for that")
 			}
 			waits.sayWait(node, a.Wait)
-			if a.Restart != Goes {
+			if a.Restart != Restarting {
 				continue
 			}
 			if restarts[node] == nil {

@@ -1,14 +1,17 @@
 package reload
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
@@ -70,17 +73,22 @@ type (
 
 // startedWith records that the balancer has just started with these files.
 func (d *diskFile) startedWith(source *Source, p *Loaded) {
-	if source != nil {
-		d.result = &status.File{Path: source.File, State: status.FileGood, Renewed: firstKeys(p.Waiting)}
-		d.stamps, d.loaded, d.until = stampsOf(append([]string{source.File}, p.Config.Files...)), p, time.Now().Add(goodFileFor)
+	if source == nil {
+		return
+	}
+	d.result = &status.File{Path: source.File, State: status.FileGood}
+	d.stamps, d.loaded = stampsOf(append([]string{source.File}, p.Config.Files...)), p
+	if p.Ignored == nil { // otherwise only a check can tell why they are ignored
+		d.until = time.Now().Add(goodFileFor)
 	}
 }
 
 // reloaded records that a reload has just brought these files into effect, so that no check has to read them again. A
 // result that was bad must be checked again, since a reload does not try all that a start needs.
 func (d *diskFile) reloaded(p *Loaded) {
-	if d.result != nil && d.result.State != status.FileBroken && p.stamps != nil {
-		d.result = &status.File{Path: d.result.Path, State: status.FileGood, Renewed: firstKeys(p.Waiting)}
+	wasGood := d.result != nil && d.result.State != status.FileBroken
+	if wasGood && p.stamps != nil && p.Ignored == nil {
+		d.result = &status.File{Path: d.result.Path, State: status.FileGood}
 		d.stamps, d.loaded = p.stamps, p
 	}
 }
@@ -118,26 +126,59 @@ func (r *Reloader) beginFileCheck() {
 			r.emit(fileChecked{})
 			return
 		}
-		result := &status.File{Path: q.Source.File, State: status.FileGood}
 		var paths []string
 		for _, s := range stamps {
 			paths = append(paths, s.path)
 		}
 		stamps := stampsOf(paths) // before the files are read, so that a change meanwhile leads to another check
-		p, err := r.read(ctx, q)
-		if err == nil {
-			stamps = keepStamps(stamps, append([]string{q.Source.File}, p.Config.Files...))
-			result.Changed = firstKeys(p.Changed)
-			result.Renewed = firstKeys(slices.Concat(p.Renewed, p.Waiting))
-			result.Refusals = firstKeys(p.Refusals)
-			err = r.host.WouldStart(p.Config, running.Config)
+		result, read := r.tryStart(ctx, *q, running)
+		if result.State == status.FileGood {
+			paths = append([]string{q.Source.File}, read...)
 		}
-		if err != nil {
-			result.State, result.Changed = status.FileBroken, nil
-			result.Error, _, _ = strings.Cut(err.Error(), "\n") // further lines quote the file, which may have secrets
-		}
-		r.emit(fileChecked{result, stamps, running})
+		r.emit(fileChecked{result, keepStamps(stamps, paths), running})
 	})
+}
+
+// tryStart finds out what a start would load, as config.LoadForStart and the keeper decide it. It also returns the files
+// that it has read.
+func (r *Reloader) tryStart(ctx context.Context, q readRequest, running *Loaded) (*status.File, []string) {
+	try := func(view accepted.View) (*Loaded, error) {
+		q.View = view
+		p, err := r.read(ctx, &q)
+		if err != nil {
+			return nil, err
+		}
+		if p.Config.HasFallback && p.CutLists != nil {
+			return nil, errors.New(p.CutLists[0])
+		}
+		return p, r.host.WouldStart(p.Config, running.Config)
+	}
+	p, err := try(accepted.Saved)
+	if err != nil && running.Bundle != nil {
+		if fallback, fails := try(accepted.Only); fails == nil {
+			fallback.Ignored = refusedFor(config.FirstLine(err), fallback.Ignored, q.Source.File)
+			p, err = fallback, nil
+		}
+	}
+	if err != nil {
+		return &status.File{Path: q.Source.File, State: status.FileBroken, Error: config.FirstLine(err)}, nil
+	}
+	return &status.File{
+		Path: q.Source.File, State: status.FileGood, Ignored: p.Ignored,
+		Changed: firstKeys(p.Changed), Renewed: firstKeys(p.Renewed), Refusals: firstKeys(p.Refusals),
+	}, p.Config.Files
+}
+
+// refusedFor gives the edits with which a start would fail that reason. The cause may also be a file's mode, which is
+// no edit.
+func refusedFor(why string, edits []status.Edit, file string) []status.Edit {
+	if !slices.ContainsFunc(edits, func(e status.Edit) bool { return e.Why == "" }) {
+		return append(edits, status.Edit{Path: file, Why: why})
+	}
+	for i := range edits {
+		edits[i].Why = cmp.Or(edits[i].Why, why)
+	}
+	return edits
 }
 
 func firstKeys(all []string) []string { return slices.Clone(all[:min(len(all), maxChangedKeys)]) }
@@ -168,7 +209,7 @@ func (r *Reloader) fileChecked(ev fileChecked) {
 	d, now := &r.diskFile, time.Now()
 	if ev.result != nil {
 		d.result, d.stamps, d.loaded, d.until = ev.result, ev.stamps, ev.loaded, now.Add(goodFileFor)
-		if ev.result.State == status.FileBroken {
+		if ev.result.State == status.FileBroken || ev.result.Ignored != nil {
 			d.until = now.Add(brokenFileFor)
 		}
 		r.host.SendState()

@@ -6,12 +6,14 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
 func TestTheFileOfAReloadIsNotReadAgainUntilItChanges(t *testing.T) {
 	const text = "[[frontend]]\nlisten = \":80\"\npool = \"web\"\n[pool.web]\n"
 	source, reads := &readRequestFor(t, text).Source, 0
-	cfg, err := source.load()
+	cfg, err := source.load(accepted.Saved)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +41,7 @@ func TestTheFileOfAReloadIsNotReadAgainUntilItChanges(t *testing.T) {
 	}
 
 	write(text + "retries = 1\n")
-	r.Request(9, false)
+	r.Request(ipc.Reload{ID: 9})
 	r.inEffect = (<-c.events).result.(configLoaded).loaded
 	r.diskFile.reloaded(r.inEffect)
 	reads = 0

@@ -38,8 +38,9 @@ type Loaded struct {
 	Changes  *ipc.Encoded // an ipc.Reloaded
 	Refusals []string     // why clients would refuse its certificates
 	Renewed  []string     // files with certificates that last longer
+	CutLists []string     // which files of networks look like failed downloads
 
-	Waiting []string // see config.Config.WaitingRenewals
+	Ignored []status.Edit // edits on disk that the configuration lacks
 
 	stamps []fileStamp // of the files that a reload has read; nil at the start
 
@@ -61,7 +62,9 @@ func (p *conversion) convert(cfg *config.Config) (made *Loaded, err error) {
 	control, proxy := controlStart(cfg, p.Version, int(cfg.Log.Level)), proxyStart(cfg, p.Loops, int(cfg.Log.Level))
 	control.Programs = p.Reload
 	made = &Loaded{Config: keeperPart(cfg), Hash: control.ConfigHash, Service: serviceOf(cfg, control.Certificates)}
-	made.Waiting = cfg.WaitingRenewals()
+	for _, e := range cfg.Ignored[:min(len(cfg.Ignored), maxChangedKeys)] {
+		made.Ignored = append(made.Ignored, status.Edit{Path: e.Path, Accepted: e.Copy, Why: e.Why})
+	}
 	if usesSystemRoots(cfg) {
 		made.SystemRoots = certchain.SystemRootsSum()
 	}
@@ -79,6 +82,7 @@ func (p *conversion) convert(cfg *config.Config) (made *Loaded, err error) {
 			return nil, err
 		}
 		made.Refusals, made.Renewed = before.Refusals(now), before.Renewed(now)
+		made.CutLists = before.CutLists(now)
 	}
 	flaws := now.FindFlaws(&before)
 	for i, c := range control.Certificates {
@@ -134,6 +138,7 @@ func First(cfg *config.Config, version string, loops int) (made *Loaded, err err
 // keeperPart returns a configuration without the parts that only other processes use.
 func keeperPart(c *config.Config) *config.Config {
 	o := *c
+	o.Ignored = nil
 	o.Nodes, o.Pools = nil, make([]config.Pool, min(1, len(c.Pools))) // the keeper only needs to know whether there are any
 	o.Frontends = slices.Clone(c.Frontends)
 	for i := range o.Frontends {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/sys/mount"
 	"github.com/tandem-lb/tandem/internal/sys/program"
@@ -41,8 +42,8 @@ type Source struct {
 }
 
 // load reads the configuration.
-func (s *Source) load() (*config.Config, error) {
-	cfg, err := config.Load(s.File)
+func (s *Source) load(view accepted.View) (*config.Config, error) {
+	cfg, err := config.LoadView(s.File, view)
 	if err != nil {
 		return nil, err
 	}
@@ -52,6 +53,7 @@ func (s *Source) load() (*config.Config, error) {
 // readRequest is the input of the reader.
 type readRequest struct {
 	Source Source
+	View   accepted.View
 	For    conversion
 	Bundle []byte // a config.Bundle to read in place of the file; nil: none
 
@@ -137,7 +139,7 @@ func (q *readRequest) load() (*config.Config, error) {
 		return q.Source.loadLivePart(q.Running)
 	}
 	if q.Bundle == nil {
-		cfg, err := q.Source.load()
+		cfg, err := q.Source.load(q.View)
 		if err == nil {
 			cfg.Warnings = append(hostWarnings(q.Source.File, cfg), cfg.Warnings...)
 		}
@@ -169,7 +171,7 @@ func (s *Source) loadLivePart(running []byte) (*config.Config, error) {
 	if err := json.Unmarshal(running, &b); err != nil {
 		return nil, err
 	}
-	cfg, err := config.Load(s.File)
+	cfg, err := config.LoadView(s.File, accepted.Only)
 	if err == nil {
 		cfg, err = cfg.LivePart(&b)
 	}

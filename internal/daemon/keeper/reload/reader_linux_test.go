@@ -77,7 +77,7 @@ func TestAProcessReadsALargeFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg, err := q.Source.load()
+	cfg, err := q.Source.load(q.View)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +111,7 @@ func TestAProcessReadsALargeFile(t *testing.T) {
 
 func TestAReaderThatFailsIsNamedAndAMistakeIsToldAsItIs(t *testing.T) {
 	q := readRequestFor(t, "[pool.web]\nretires = 1\n")
-	_, want := q.Source.load()
+	_, want := q.Source.load(q.View)
 	if _, err := readInChild(t.Context(), q); err == nil || err.Error() != want.Error() || !errors.As(err, new(badConfig)) {
 		t.Errorf("a mistake in the file: %v", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/internal/sys/mount"
@@ -94,6 +95,7 @@ type reload struct {
 	id      uint64 // for the messages between the processes
 	command uint64 // number of the operator's order; 0: it came by a signal
 	dry     bool
+	view    accepted.View
 	loaded  *Loaded
 	proxy   supervise.ProxyConfig
 	change  *supervise.Change // nil until its sockets are open
@@ -154,8 +156,12 @@ func (r *Reloader) Message(from string, m ipc.Message) {
 	}
 }
 
-// Request starts a reload. Control gets the result under the number of the order; 0 stands for a signal.
-func (r *Reloader) Request(order uint64, dry bool) {
+// Request starts an operator's reload. Control gets the result under the ID of the order; 0 stands for a signal.
+func (r *Reloader) Request(m ipc.Reload) {
+	order, view := m.ID, accepted.Saved
+	if m.Force {
+		view = accepted.Draft
+	}
 	switch {
 	case r.current != nil:
 		r.refuse(order, "a reload is under way", "try again when it is done")
@@ -164,7 +170,7 @@ func (r *Reloader) Request(order uint64, dry bool) {
 		r.refuse(order, "the configuration was given by flags, so there is nothing to load again", "write it into a file and name it with --config; then it can be reloaded")
 		return
 	}
-	r.begin(order, dry, nil)
+	r.begin(order, m.DryRun, view, nil)
 }
 
 // RequestApplied starts the applier's reload, whose result goes to report. It returns false if none can begin yet. For
@@ -173,7 +179,7 @@ func (r *Reloader) RequestApplied(running []byte, report func(failed string)) (b
 	if r.current != nil || r.supervisor.Proxies.Status().Busy || !r.supervisor.Control.Ready() {
 		return false
 	}
-	r.begin(0, false, running)
+	r.begin(0, false, accepted.Only, running)
 	r.current.report = report
 	return true
 }
@@ -194,11 +200,11 @@ func (r *Reloader) Try(bundle []byte, done func(ctx context.Context, next *confi
 }
 
 // begin has the configuration read. With running, that is only a part of it: see ipc.Reload.
-func (r *Reloader) begin(order uint64, dry bool, running []byte) {
+func (r *Reloader) begin(order uint64, dry bool, view accepted.View, running []byte) {
 	r.last++
 	id := r.last
-	r.current = &reload{id: id, command: order, dry: dry, by: time.Now().Add(readLimit + prepareLimit)}
-	q := &readRequest{Source: *r.source, For: conversion{r.host.Version, r.supervisor.Proxies.Settings().Loops, id, r.inEffect.Summary, r.inEffect.SystemRoots}, Running: running}
+	r.current = &reload{id: id, command: order, dry: dry, view: view, by: time.Now().Add(readLimit + prepareLimit)}
+	q := &readRequest{Source: *r.source, View: view, For: conversion{r.host.Version, r.supervisor.Proxies.Settings().Loops, id, r.inEffect.Summary, r.inEffect.SystemRoots}, Running: running}
 	paths := append([]string{r.source.File}, r.inEffect.Config.Files...)
 	r.host.Go(func(ctx context.Context) {
 		stamps := stampsOf(paths) // before the files are read, as in a check
@@ -234,6 +240,10 @@ func (r *Reloader) loaded(ev configLoaded) {
 		r.fail("the old and the new voters could each elect a balancer", "nothing has changed; add or remove one voter at a time, and after each step "+restartEach)
 	case now.loaded.Mount == mount.Replaced && len(now.loaded.Changed)+len(fixed) == 0 && now.report == nil:
 		r.fail(replacedOnHost, "nothing has changed; "+mountTheFolder)
+	case now.view == accepted.Saved && now.loaded.CutLists != nil:
+		r.fail(now.loaded.CutLists[0], "nothing has changed; fetch it again, or use 'tandem reload --force' if that is meant")
+	case now.view == accepted.Saved && now.loaded.Ignored != nil && len(now.loaded.Changed) == 0:
+		r.fail(notLoaded(now.loaded.Ignored[0]), "nothing has changed; correct the file, or use 'tandem reload --force'")
 	case now.dry:
 		r.succeed(dryMessage(now.loaded.Changed, fixed))
 	case len(fixed) > 0 && r.inEffect.Bundle != nil:
@@ -431,6 +441,9 @@ func (r *Reloader) succeed(message string) {
 		r.supervisor.Control.Send(now.loaded.Changes)
 	}
 	if now.command != 0 {
+		for _, e := range now.loaded.Ignored {
+			message += "\nwarning: " + notLoaded(e)
+		}
 		r.supervisor.Control.Send(now.loaded.Changes.Done(now.command, withWarnings(withRefusals(message, now.loaded.Refusals), now.loaded.Config.Warnings)))
 	} else if now.waits == nil {
 		r.host.Log.Info("nothing to reload: " + message)

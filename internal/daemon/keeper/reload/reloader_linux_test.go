@@ -99,7 +99,7 @@ func reloading(t *testing.T, from, to string) (c *fixture, before *Loaded) {
 		return q.For.convert(cfg)
 	}
 	before = c.r.InEffect()
-	c.r.Request(9, false)
+	c.r.Request(ipc.Reload{ID: 9})
 	c.handleEvents()
 	return c, before
 }

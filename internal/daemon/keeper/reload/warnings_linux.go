@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/sys/mount"
 	"github.com/tandem-lb/tandem/internal/sys/program"
@@ -36,10 +37,15 @@ func withRefusals(message string, refusals []string) string {
 	return message
 }
 
+func notLoaded(e status.Edit) string { return "the edit of " + e.Path + " is not loaded: " + e.Why }
+
 // LogWarnings logs the warnings about a configuration that is about to take effect.
 func LogWarnings(log *slog.Logger, c *config.Config) {
 	for _, w := range c.Warnings {
 		log.Warn(w.Msg, "file", w.File, "line", w.Line, "remedy", w.Remedy)
+	}
+	for _, e := range c.Ignored {
+		log.Warn("an edit on disk is not loaded", "file", e.Path, "why", e.Why)
 	}
 	if table := c.Misnamed(); table != "" {
 		log.Warn("a [node] table is not used, since this balancer has another name", "table", table, "node", c.Node.Name)

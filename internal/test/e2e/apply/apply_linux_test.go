@@ -100,7 +100,7 @@ func TestApplyRestartsBothForANewVIPAndWhenItIsNotConfirmed(t *testing.T) {
 		p.BothHave(p.Conf + rig.SecondVIP)
 		p.Refused("lb1", "it was not confirmed in time", "confirm")
 	}))
-	if kept, err := os.ReadFile(p.File("lb2") + ".rejected"); string(kept) != p.Conf {
+	if kept, err := os.ReadFile(p.File("lb2") + ".before-apply"); string(kept) != p.Conf {
 		t.Errorf("the operator's file is lost: %v", err)
 	}
 }

@@ -78,8 +78,9 @@ func TestARenewalThatCurlRefusesNeedsForceAndIsRolledBack(t *testing.T) {
 	} {
 		p.save("site.pem", file)
 		p.Refused("lb1", says, "apply")
+		p.Refused("lb1", says, "reload")
 		p.curl(true)
-		p.Run("lb1", says, "reload")
+		p.Run("lb1", says, "reload", "--force")
 		p.curl(false)
 		p.Run("lb1", "changed by hand", "rollback")
 		p.curl(true)

@@ -85,12 +85,18 @@ func TestApplyOfAStaleFileIsRefused(t *testing.T) {
 	p.Run("lb1", "version 2 is in effect", "apply")
 	p.Put(inGit, p.Conf+edit)
 	p.Refused("lb2", "is based on version 1, and would undo version 2", "apply")
+	p.Refused("lb2", "it lacks the change of a later version", "reload")
 	p.Put(p.File("lb1"), p.Conf+rig.PlainWeb(81)+rig.PlainWeb(82))
-	p.Refused("lb1", "on lb2 has an edit that is not applied", "apply")
-	p.Put(p.File("lb1"), p.Conf+rig.PlainWeb(81))
-	p.Put(inGit, p.Conf+rig.PlainWeb(81)+edit)
-	p.Run("lb2", "version 3 is in effect", "apply")
-	p.BothHave(p.Conf + rig.PlainWeb(81) + edit)
+	p.Run("lb1", "on lb2 has an edit that is not applied", "apply")
+	p.Put(inGit, p.Conf+rig.PlainWeb(81)+rig.PlainWeb(82)+edit)
+	p.Run("lb2", "version 4 is in effect", "apply")
+	p.BothHave(p.Conf + rig.PlainWeb(81) + rig.PlainWeb(82) + edit)
+
+	oldCopy := filepath.Join(t.TempDir(), "old.toml")
+	p.Put(oldCopy, p.Conf)
+	p.Refused("lb1", "is based on version 1, and would undo", "apply", oldCopy)
+	p.Run("lb1", "this undoes version 4", "apply", "--force", oldCopy)
+	p.BothHave(p.Conf)
 }
 
 // The edits leave alone the frontend and the pool that the load uses.

@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
@@ -48,14 +48,40 @@ func version(text string, pages ...string) *config.Bundle {
 	return b
 }
 
-func (p place) install(in Installation) {
+// accept makes a version the accepted one, as a trial does.
+func (p place) accept(b *config.Bundle, w rollout.Want, failure string) {
 	p.t.Helper()
-	in.Path = p.path
-	if err := in.Run(); err != nil {
+	s := store{p.path}
+	data, _ := json.Marshal(b)
+	var err error
+	if w.Sum, err = s.Keep(data); err == nil {
+		err = s.Accept(w, failure)
+	}
+	if err != nil {
 		p.t.Fatal(err)
 	}
-	if got := p.loaded(); got != in.Bundle.Sum() {
-		p.t.Fatal("a start would not read what was installed")
+}
+
+// install also commits it.
+func (p place) install(b *config.Bundle) {
+	p.t.Helper()
+	p.accept(b, rollout.Want{}, "")
+	s := store{p.path}
+	l, _ := s.read()
+	l.Line.Versions = append(l.Line.Versions, rollout.Version{Sum: b.Sum()})
+	if err := s.Save(&l); err != nil {
+		p.t.Fatal(err)
+	}
+	p.updateDraft()
+	if cfg, err := config.LoadView(p.path, accepted.Only); err != nil || cfg.Bundle().Sum() != b.Sum() {
+		p.t.Fatalf("a restart would not read what was installed: %v", err)
+	}
+}
+
+func (p place) updateDraft() {
+	p.t.Helper()
+	if _, err := (store{p.path}).updateDraft(); err != nil {
+		p.t.Fatal(err)
 	}
 }
 
@@ -75,41 +101,6 @@ func (p place) has(path, want string) {
 	}
 }
 
-func TestAfterEachWriteAStartReadsAWholeVersion(t *testing.T) {
-	p := newPlace(t)
-	far := filepath.Join(p.outside, "far.html")
-	old, next := version("old", "a.html", "pages/b.html", far), version("new", "a.html", "pages/c.html", far)
-	for stop := 1; ; stop++ {
-		p.install(Installation{Bundle: old, Over: next})
-		writes, switched := 0, false
-		func() {
-			defer func() { recover() }() // the power is cut
-			Installation{Path: p.path, Bundle: next, Over: old, wrote: func() {
-				if writes++; writes == stop {
-					panic("cut")
-				}
-			}}.Run()
-		}()
-		switch p.loaded() {
-		case next.Sum():
-			switched = true
-		case old.Sum():
-		default:
-			t.Fatalf("after write %d the files are a mixture", stop)
-		}
-		p.install(Installation{Bundle: next, Over: old}) // as the applier does after the start
-		if writes < stop {
-			if !switched || stop < 5 {
-				t.Errorf("after all %d writes: switched %v", writes, switched)
-			}
-			break
-		}
-	}
-	if kept, _ := filepath.Glob(p.in("*" + keptSuffix)); len(kept) > 0 {
-		t.Errorf("files of versions were kept aside: %v", kept)
-	}
-}
-
 func TestNothingIsWrittenOutsideTheDirectory(t *testing.T) {
 	p := newPlace(t)
 	p.write(filepath.Join(p.outside, "linked.html"), "theirs")
@@ -119,9 +110,9 @@ func TestNothingIsWrittenOutsideTheDirectory(t *testing.T) {
 		}
 	}
 	up := "../" + filepath.Base(p.outside) + "/up.html"
-	p.install(Installation{Bundle: version("ours", "dir/new.html", "file.html", up)})
-	p.install(Installation{Bundle: version("ours", "tandem.toml.applied/ledger.json")})
-	p.has(p.in("tandem.toml.applied/ledger.json"), "")
+	p.install(version("ours", "dir/new.html", "file.html", up))
+	p.install(version("ours", "tandem.toml.applied/ledger.json"))
+	p.has(p.in("tandem.toml.applied/ledger.json"), "{")
 	p.has(filepath.Join(p.outside, "linked.html"), "theirs")
 	if all, _ := os.ReadDir(p.outside); len(all) != 1 {
 		t.Errorf("outside there is %v", all)
@@ -133,23 +124,65 @@ func TestNothingIsWrittenOutsideTheDirectory(t *testing.T) {
 	}
 }
 
-func TestWhatAnOperatorWroteIsKept(t *testing.T) {
-	p := newPlace(t)
-	old, next := version("old", "a.html"), version("new", "a.html")
-	p.install(Installation{Bundle: old})
-	p.write(p.in("a.html"), "by hand")
-	p.install(Installation{Bundle: next, Over: old})
-	p.has(p.in("a.html"+keptSuffix), "by hand")
-	p.has(p.path+keptSuffix, "")
-	p.install(Installation{Bundle: old, Over: next, Rejected: true})
-	p.has(p.path+RejectedSuffix, "# new")
-	p.has(p.path, "# old")
+func TestAFailedEditStaysAndAnUnconfirmedOneLeavesTheDraft(t *testing.T) {
+	for _, failed := range []bool{true, false} {
+		p := newPlace(t)
+		old, next := version("old"), version("new")
+		p.install(old)
+		p.write(p.path, string(next.Text))
+		p.accept(next, rollout.Want{}, "")
+		p.accept(old, rollout.Want{Rejected: failed}, "no")
+		if p.updateDraft(); p.loaded() != old.Sum() {
+			t.Errorf("failed %v: a start would read the edit", failed)
+		}
+		if failed {
+			p.has(p.path, "# new")
+			p.has(p.path+accepted.KeptSuffix, "")
+		} else {
+			p.has(p.path, "# old")
+			p.has(p.path+accepted.KeptSuffix, "# new")
+		}
+	}
+}
 
-	again := version("again", "a.html")
-	p.install(Installation{Bundle: again, Over: old})
-	p.install(Installation{Bundle: old, Over: again, Rejected: true})
-	p.has(p.path+RejectedSuffix, "# again")
-	p.has(p.path+RejectedSuffix+".1", "# new")
+func TestAStartFallsBackFromEditsThatCannotBeUsed(t *testing.T) {
+	good := version("good")
+	good.Text = bytes.Replace(good.Text, []byte("[pool"), []byte("deny_files = ['denied.txt']\n[pool"), 1)
+	good.Files["denied.txt"] = config.File{Data: []byte("192.0.2.7\n203.0.113.0/24\n")}
+	for _, c := range []struct{ file, text, refusal string }{
+		{"tandem.toml", string(good.Text) + "retires = 1\n", "retires"},
+		{"tandem.toml", string(good.Text) + "retries = 1\n", ""},
+		{"balancer.key", "half a ke", "balancer.key"},
+		{"denied.txt", "", "has lost all its networks"},
+		{"denied.txt", "192.0.2.7\n203.0.113.0/2", "192.0.0.0/2"},
+		{"denied.txt", "192.0.2.", "line 1"},
+		{"denied.txt", "192.0.2.7", "ends in the middle of a line"},
+		{"denied.txt", "192.0.2.7\n", ""},
+	} {
+		p := newPlace(t)
+		p.install(good)
+		p.write(p.in(c.file), c.text)
+		cfg, err := config.LoadForStart(p.path, accepted.Saved, config.Overrides{Name: "lb1"})
+		if err != nil {
+			t.Fatalf("%q: %v", c.text, err)
+		}
+		fellBack := cfg.Bundle().Sum() == good.Sum()
+		if fellBack != (c.refusal != "") || !strings.Contains(fmt.Sprint(cfg.Warnings), c.refusal) {
+			t.Errorf("%q: it falls back: %v; %v", c.text, fellBack, cfg.Warnings)
+		}
+	}
+}
+
+func TestABalancerWithoutApplyFallsBackOnNothing(t *testing.T) {
+	p := newPlace(t)
+	p.install(version("long ago"))
+	if err := config.ForgetAccepted(p.path); err != nil {
+		t.Fatal(err)
+	}
+	p.write(p.path, "typo")
+	if _, err := config.LoadForStart(p.path, accepted.Saved, config.Overrides{Name: "lb1"}); err == nil {
+		t.Error("it starts")
+	}
 }
 
 func TestALinkThatIsBehindIsNotToBeTouched(t *testing.T) {
@@ -158,7 +191,7 @@ func TestALinkThatIsBehindIsNotToBeTouched(t *testing.T) {
 	if err := os.Symlink(filepath.Join(p.outside, "git.toml"), p.path); err != nil {
 		t.Fatal(err)
 	}
-	p.install(Installation{Bundle: version("new")})
+	p.install(version("new"))
 	_, notes, err := config.Collect(p.path, p.path)
 	_, from, found := strings.Cut(strings.Join(notes, ""), "bring it up to date from ")
 	if err != nil || !found || strings.Contains(notes[0], "touch") {
@@ -179,7 +212,7 @@ func TestACopyCountsUntilItsFileChanges(t *testing.T) {
 	}
 	p.write(far, "stale")
 	old := version("old", far)
-	p.install(Installation{Bundle: old})
+	p.install(old)
 	collected("old", 1)
 
 	p.write(far, "renewed")
@@ -189,19 +222,17 @@ func TestACopyCountsUntilItsFileChanges(t *testing.T) {
 	if p.loaded() != renewed.Sum() {
 		t.Error("a reload would not read the renewed file")
 	}
-	p.install(Installation{Bundle: old}) // from a peer, which knows nothing of the renewal
+	p.install(old) // from a peer, which knows nothing of the renewal
 	collected("renewed", 0)
-	p.install(Installation{Bundle: renewed, Over: old})
-	p.install(Installation{Bundle: old, Over: renewed, Rejected: true})
+	p.accept(renewed, rollout.Want{}, "")
+	p.accept(old, rollout.Want{}, "it was not confirmed")
 	collected("renewed", 0) // for the next attempt
 
-	p.install(Installation{Bundle: renewed, Over: old})
-	p.install(Installation{Bundle: old, Over: renewed}) // a rollback
+	p.install(renewed)
+	p.install(old) // a rollback
 	collected("old", 1)
-	if err := os.Chtimes(far, time.Time{}, time.Now().Add(time.Minute)); err != nil {
-		t.Fatal(err)
-	}
-	collected("renewed", 0)
+	p.write(far, "renewed again")
+	collected("renewed again", 0)
 }
 
 func TestABundleWithAFileThatItDoesNotNameIsRefused(t *testing.T) {
@@ -221,7 +252,8 @@ func TestAVersionThatDoesNotStartIsAbandoned(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	p.install(Installation{Bundle: next})
+	p.install(old)
+	p.accept(next, rollout.Want{}, "")
 	trial := &rollout.Trial{Line: rollout.Line{Versions: []rollout.Version{{ID: "a", Sum: next.Sum()}}}, Before: old.Sum(), Active: true}
 	if err := s.Save(&rollout.Ledger{Trial: trial}); err != nil {
 		t.Fatal(err)
@@ -257,7 +289,7 @@ func TestTheFirstFormatIsRead(t *testing.T) {
 	if _, b, err := s.files(sum); err != nil || string(b.Text) != "# a\n" || !b.Files["a.html"].Public {
 		t.Errorf("%+v, %v", b, err)
 	}
-	if c, err := config.ReadCopies(p.path); err != nil || c["/a.html"] != (config.Copy{Digest: "ab", Over: "cd 1", Waits: true}) {
+	if c, err := accepted.Read(p.path); err != nil || c.Copies["/a.html"] != (accepted.Copy{Digest: "ab", Over: "cd 1", SetAside: true}) {
 		t.Errorf("%+v, %v", c, err)
 	}
 	p.write(s.ledgerFile(), `{"format":2}`)

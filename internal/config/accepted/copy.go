@@ -1,0 +1,128 @@
+package accepted
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
+)
+
+// These are the decisions about one file. They do no I/O.
+
+// State says how a file of the draft relates to its copy.
+type State int
+
+// The package's overview describes the states.
+const (
+	Clean State = iota
+	Behind
+	Edited
+	SetAside
+)
+
+// Copy is the record's entry for one file.
+type Copy struct {
+	Digest string `json:"digest"` // of the accepted contents
+
+	// Over is the stamp of the draft's file for as long as the copy may stand in for it: until it is saved again.
+	Over stamp `json:"over,omitempty"`
+	// SetAside says that the file with this stamp is an edit, and Why says why it does not count.
+	SetAside bool   `json:"waits,omitempty"`
+	Why      string `json:"why,omitempty"`
+
+	// Base is the digest of the accepted contents that the draft's file comes from, if those have been replaced since.
+	Base string `json:"base,omitempty"`
+}
+
+// stamp is a file's digest and the time of its last change. It is empty if the file is missing or cannot be read.
+type stamp string
+
+func (s stamp) has(digest string) bool { return strings.HasPrefix(string(s), digest+" ") }
+
+// Digest identifies the contents of a file.
+func Digest(data []byte) string {
+	sum := sha256.Sum256(data)
+	return hex.EncodeToString(sum[:])
+}
+
+func (c Copy) state(file stamp) State {
+	switch {
+	case file.has(c.Digest):
+		return Clean
+	case file == "":
+		return Behind
+	case file != c.Over:
+		return Edited
+	case c.SetAside:
+		return SetAside
+	}
+	return Behind
+}
+
+// setAside returns the entry for a file whose present edit must not count.
+func (c Copy) setAside(file stamp, why string) Copy {
+	c.Over, c.SetAside, c.Why = file, true, why
+	return c
+}
+
+// whyOvertaken is the reason for setting aside an edit of a file that a version changes as well.
+const whyOvertaken = "a version has changed this file while it was being edited"
+
+// succeededBy returns the entry for a version in which the file has the contents with this digest. If the present
+// contents have failed, failure says why.
+func (c Copy) succeededBy(digest string, file stamp, failure string) Copy {
+	switch {
+	case file == "" || file.has(digest):
+		return Copy{Digest: digest, Over: file}
+	case c.Digest == digest:
+		return c
+	}
+	state := c.state(file)
+	if state == Clean {
+		c.Base = ""
+	}
+	next := Copy{Digest: digest, Over: file, Base: c.Base}
+	if failure == "" { // contents that have failed are nothing that a later edit must include
+		next.Base = cmp.Or(c.Base, c.Digest)
+	}
+	if next.Base == digest {
+		next.Base = ""
+	}
+	switch {
+	case state == SetAside:
+		return next.setAside(file, c.Why)
+	case state == Edited:
+		return next.setAside(file, whyOvertaken)
+	case state == Clean && failure != "": // a trial writes no file, so the operator has written this one
+		return next.setAside(file, failure)
+	}
+	return next
+}
+
+// lacksChange reports whether an edited text has nothing of the change from base to accepted. A text that has a part
+// of it has been merged, or replaced as a whole, as a certificate is.
+func lacksChange(edited, base, accepted []byte) bool {
+	added, addedByEdit := addedLines(base, accepted), addedLines(base, edited)
+	changed := false
+	for line, n := range added {
+		if n*addedByEdit[line] > 0 { // both have added it, or both have removed it
+			return false
+		}
+		changed = changed || n != 0
+	}
+	return changed
+}
+
+// addedLines returns how many more times each line occurs in next than in base. Blank space does not count.
+func addedLines(base, next []byte) map[string]int {
+	added := map[string]int{}
+	for line := range bytes.Lines(next) {
+		added[string(bytes.TrimSpace(line))]++
+	}
+	for line := range bytes.Lines(base) {
+		added[string(bytes.TrimSpace(line))]--
+	}
+	delete(added, "")
+	return added
+}

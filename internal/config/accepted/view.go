@@ -1,0 +1,119 @@
+package accepted
+
+import (
+	"cmp"
+	"maps"
+	"os"
+	"slices"
+)
+
+// View says which edits of the draft count. The package's overview has the table.
+type View int
+
+const (
+	// Saved has the edits that nothing has objected to. It is for a start and a reload.
+	Saved View = iota
+	// Draft has all edits. It is for a command that judges them.
+	Draft
+	// Only has no edit. It is for all that a balancer does by itself. Without an accepted configuration it is Saved.
+	Only
+)
+
+// Entry is one file of the draft at one moment.
+type Entry struct {
+	Path  string
+	State State
+	Copy  string // the path of the accepted contents
+	Why   string // it is set aside
+
+	// Base is set if the file has an edit that lacks a later version's change. It is the path of the contents that both
+	// began with.
+	Base string
+}
+
+// IsEdit reports whether the file has contents of the operator's that are not accepted.
+func (e Entry) IsEdit() bool { return e.State == Edited || e.State == SetAside }
+
+// Entries compares each file of the draft with its copy. They are sorted by their paths.
+func (r *Record) Entries() (all []Entry) {
+	for _, path := range slices.Sorted(maps.Keys(r.Copies)) {
+		all = append(all, r.entry(path))
+	}
+	return all
+}
+
+func (r *Record) entry(path string) Entry {
+	c, file := r.Copies[path], readDraft(path)
+	e := Entry{Path: path, State: c.state(file.stamp), Copy: r.copyPath(c.Digest)}
+	if file.stamp == "" && r.Manages(path) && exists(path) {
+		e.State = Edited // and saved with the wrong owner, as the reader will say
+	}
+	if e.State == SetAside {
+		e.Why = cmp.Or(c.Why, whyOvertaken)
+	}
+	if e.IsEdit() && c.Base != "" {
+		base, errBase := os.ReadFile(r.copyPath(c.Base))
+		accepted, errCopy := os.ReadFile(e.Copy)
+		if errBase == nil && errCopy == nil && lacksChange(file.data, base, accepted) {
+			e.State, e.Base, e.Why = SetAside, r.copyPath(c.Base), "it lacks the change of a later version"
+		}
+	}
+	return e
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// Reading is the choice between each file of the draft and its copy, for one view at one moment.
+type Reading struct {
+	Entries []Entry
+
+	view  View
+	whole bool // there is an accepted configuration
+}
+
+// Look returns the reading for a view.
+func (r *Record) Look(view View) Reading {
+	if r.Sum == "" && view == Only {
+		view = Saved
+	}
+	return Reading{Entries: r.Entries(), view: view, whole: r.Sum != ""}
+}
+
+// Takes reports whether the file of an entry is read, and not its copy.
+func (r Reading) Takes(e Entry) bool {
+	switch e.State {
+	case Clean, Edited:
+		return r.view != Only
+	case SetAside:
+		return r.view == Draft
+	}
+	return false
+}
+
+// IsAccepted reports whether the reading is the accepted configuration and nothing else.
+func (r Reading) IsAccepted() bool {
+	return r.whole && !slices.ContainsFunc(r.Entries, func(e Entry) bool { return e.IsEdit() && r.Takes(e) })
+}
+
+// HasFallback reports whether the reading has edits, and there is an accepted configuration without them.
+func (r Reading) HasFallback() bool { return r.whole && !r.IsAccepted() }
+
+// Entry returns the entry for a path. A file that the record does not list counts as Edited.
+func (r Reading) Entry(path string) (e Entry, listed bool) {
+	i, listed := slices.BinarySearchFunc(r.Entries, path, func(e Entry, path string) int { return cmp.Compare(e.Path, path) })
+	if !listed {
+		return Entry{Path: path, State: Edited}, false
+	}
+	return r.Entries[i], true
+}
+
+// Source returns where to read the file at path.
+func (r Reading) Source(path string) string {
+	if e, listed := r.Entry(path); listed && !r.Takes(e) {
+		return e.Copy
+	}
+	return path
+}

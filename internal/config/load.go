@@ -1,0 +1,209 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/config/accepted"
+)
+
+// Load reads, parses and checks the file at path, and the files that it names, as a reload does. Relative paths start at
+// the file's directory. The error is of type [Errors].
+func Load(path string) (*Config, error) { return LoadView(path, accepted.Saved) }
+
+// LoadView is [Load] with a choice between the operator's draft and what the balancer has accepted.
+func LoadView(path string, view accepted.View) (*Config, error) {
+	record, err := readRecord(path)
+	if err != nil {
+		return nil, err
+	}
+	reading := record.Look(view)
+	text, err := readMain(path, reading.Source(Absolute(path)))
+	if err != nil {
+		return nil, err
+	}
+	var files []string
+	read := readerFor(reading, path)
+	cfg, _, err := parseBundle(path, text, func(name string) ([]byte, error) {
+		files = append(files, Resolve(path, name))
+		return read(name)
+	})
+	if err == nil && !reading.IsAccepted() {
+		err = cfg.refuseNewSlips(path, text)
+	}
+	if err != nil {
+		return nil, err
+	}
+	cfg.Files, cfg.HasFallback = append(files, record.Path()), reading.HasFallback()
+	for _, e := range reading.Entries {
+		if e.IsEdit() && !reading.Takes(e) {
+			cfg.Ignored = append(cfg.Ignored, e)
+		}
+	}
+	for i := range cfg.Templates { // the runner opens these itself
+		t := &cfg.Templates[i]
+		if e, _ := reading.Entry(Resolve(path, t.Source)); e.State != accepted.Clean && reading.Source(e.Path) != e.Path {
+			t.Source = e.Copy
+		}
+	}
+	return cfg, nil
+}
+
+// readerFor returns the function that reads the files that the configuration at home names.
+func readerFor(reading accepted.Reading, home string) func(name string) ([]byte, error) {
+	closed := reading.IsAccepted()
+	return func(name string) ([]byte, error) {
+		path := Resolve(home, name)
+		// A certificate's key has two possible names. A file that is left over under the other name is no edit.
+		if _, listed := reading.Entry(path); closed && !listed {
+			return nil, &fs.PathError{Op: "open", Path: path, Err: fs.ErrNotExist}
+		}
+		return readKeyFile(reading.Source(path))
+	}
+}
+
+// LoadForStart returns the configuration that a balancer starts with. If the operator's edits cannot be used, that is
+// the accepted one, with a warning.
+func LoadForStart(path string, view accepted.View, o Overrides) (*Config, error) {
+	load := func(view accepted.View) (*Config, error) {
+		cfg, err := LoadView(path, view)
+		if err != nil {
+			return nil, err
+		}
+		return cfg, cfg.Apply(o)
+	}
+	cfg, refusal := load(view)
+	if refusal == nil && !cfg.HasFallback {
+		return cfg, nil
+	}
+	fallback, err := load(accepted.Only)
+	if err != nil {
+		return cfg, refusal
+	}
+	if refusal == nil {
+		for _, why := range fallback.Summary().CutLists(cfg.Summary()) {
+			refusal = errors.Join(refusal, errors.New(why))
+		}
+	}
+	if refusal == nil {
+		return cfg, nil
+	}
+	fallback.Warnings = append(fallback.Warnings, &Error{
+		File: path, Msg: "the edits on disk are refused, so the last accepted configuration is used: " + FirstLine(refusal),
+		Remedy: "correct them, and run 'tandem apply'",
+	})
+	return fallback, nil
+}
+
+// ForgetAccepted is for a balancer that runs without apply = true: see [accepted.Record.Forget].
+func ForgetAccepted(path string) error {
+	record, err := readRecord(path)
+	if err != nil {
+		return err
+	}
+	return record.Forget()
+}
+
+func readRecord(home string) (*accepted.Record, error) {
+	record, err := accepted.Read(Absolute(home))
+	if err != nil {
+		return record, Errors{{
+			File: record.Path(), Msg: "cannot read the list of applied files: " + withoutPath(err).Error(),
+			Remedy: "move it away, and run 'tandem apply' on a balancer that has the files",
+		}}
+	}
+	return record, nil
+}
+
+// Collect reads the configuration in file and all that it names, with all edits, for the balancer whose own configuration
+// is at home. A relative name that is not found beside file is looked for beside home. The notes say where a file was
+// not taken from the place that its name suggests.
+func Collect(file, home string) (b *Bundle, notes []string, err error) {
+	record, err := readRecord(home)
+	if err != nil {
+		return nil, nil, err
+	}
+	reading := record.Look(accepted.Draft)
+	note := func(format string, args ...any) {
+		if text := fmt.Sprintf(format, args...); !slices.Contains(notes, text) {
+			notes = append(notes, text)
+		}
+	}
+	source := func(path string) string {
+		if e, _ := reading.Entry(path); e.State == accepted.Behind && isFile(path) {
+			note("%s is older than the applied copy of it, so the copy is taken; before you edit the file, bring it up to date from %s",
+				path, e.Copy)
+		}
+		return reading.Source(path)
+	}
+	text, err := readMain(file, source(Absolute(file)))
+	if err != nil {
+		return nil, nil, err
+	}
+	readOwn := readerFor(reading, home)
+	cfg, b, err := parseBundle(file, text, func(name string) ([]byte, error) {
+		beside, own := source(Resolve(file, name)), Resolve(home, name)
+		if Absolute(file) == Absolute(home) {
+			return readOwn(name)
+		}
+		data, err := readKeyFile(beside)
+		if errors.Is(err, fs.ErrNotExist) && own != Resolve(file, name) {
+			if data, err = readKeyFile(source(own)); !errors.Is(err, fs.ErrNotExist) {
+				note("%s is not beside %s, so %s is taken", name, file, own)
+			}
+		}
+		return data, err
+	})
+	if err == nil {
+		err = cfg.refuseNewSlips(home, text)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, w := range cfg.Warnings {
+		note("%v", w)
+	}
+	return b, notes, nil
+}
+
+// readMain reads the text of the configuration called name.
+func readMain(name, from string) ([]byte, error) {
+	data, err := readConfig(from)
+	if err != nil {
+		return nil, Errors{{File: name, Msg: "cannot read the configuration: " + withoutPath(err).Error(), Remedy: readConfigRemedy(err)}}
+	}
+	return data, nil
+}
+
+func isFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular()
+}
+
+// Resolve returns the path of a file that the configuration at path names.
+func Resolve(path, name string) string {
+	if !filepath.IsAbs(name) {
+		name = filepath.Join(filepath.Dir(path), name)
+	}
+	if abs, err := filepath.Abs(name); err == nil {
+		return abs
+	}
+	return name
+}
+
+// Absolute returns the absolute path of the configuration at path.
+func Absolute(path string) string { return Resolve(path, filepath.Base(path)) }
+
+// AppliedDir returns the directory in which 'tandem apply' keeps what belongs to the configuration at path.
+func AppliedDir(path string) string { return accepted.Dir(Absolute(path)) }
+
+// FirstLine returns an error without its further lines, which quote the file and may have secrets.
+func FirstLine(err error) string {
+	line, _, _ := strings.Cut(err.Error(), "\n")
+	return line
+}

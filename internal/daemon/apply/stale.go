@@ -1,0 +1,144 @@
+package apply
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
+	"github.com/tandem-lb/tandem/internal/sys/statefile"
+)
+
+// A stale file was begun before a version, and would undo that version without anybody meaning to.
+
+// Stale returns the rollout.Order.Review of an apply of a file, which is "" if the text stays as it is. It refuses
+// stale files. With force, it only says what they undo.
+func (r Review) Stale(file string, force bool) func([]byte, rollout.Line) error {
+	return func(bundle []byte, line rollout.Line) error {
+		b, err := decodeBundle(bundle)
+		if err != nil {
+			return nil // the balancers say why when they check it
+		}
+		if file != "" {
+			if err := r.staleText(file, b, line, force); err != nil {
+				return err
+			}
+		}
+		return r.staleDraft(b)
+	}
+}
+
+// staleText finds from its settings whether a configuration would undo a version that somebody else has made.
+func (r Review) staleText(file string, b *config.Bundle, line rollout.Line, force bool) error {
+	cfg, err := b.Parse(r.Home)
+	if err != nil {
+		return nil
+	}
+	a := findBase(cfg.Facts(), line.Versions, r.factsReader())
+	var undone []string
+	for _, v := range a.lacks {
+		what := fmt.Sprintf("version %d, by %s on %s", v.Number, v.User, v.Node)
+		if v.User == "" {
+			what = fmt.Sprintf("version %d, which was made by hand on %s", v.Number, v.Node)
+		}
+		switch {
+		case r.isOwn(v, file):
+		case force || v.Rollback && v.User == r.User: // whoever has gone back may try again
+			r.Note("this undoes " + what)
+		default:
+			undone = append(undone, what)
+		}
+	}
+	if undone == nil {
+		return nil
+	}
+	return fmt.Errorf("%s is based on version %d, and would undo %s\n%s", file, a.base.Number,
+		strings.Join(undone, ", and "), r.mergeVersions(file, a.base, line.Head()))
+}
+
+// isOwn reports whether the same operator has made a version from the same source. Several people may all be root,
+// so the user's name is not enough.
+func (r Review) isOwn(v rollout.Version, file string) bool {
+	switch {
+	case v.Rollback:
+		return false
+	case v.File == "": // made by hand
+		return v.Node == r.Node && file == r.Home
+	case v.User != r.User:
+		return false
+	case v.File == file: // each balancer has a draft of its own, but a pipe or a script's file may be used on any
+		return v.Node == r.Node || file != r.Home
+	}
+	_, err := os.Stat(v.File) // a program may write a temporary file for each version
+	return v.Node == r.Node && file != r.Home && errors.Is(err, fs.ErrNotExist)
+}
+
+// staleDraft refuses those files of this balancer's draft that a version has changed while they had an edit.
+func (r Review) staleDraft(b *config.Bundle) (refusal error) {
+	files := b.At(r.Home).Files
+	for _, e := range (store{r.Home}).record().Entries() {
+		f, named := files[e.Path]
+		if data, err := os.ReadFile(e.Path); e.Base != "" && named && err == nil && bytes.Equal(data, f.Data) {
+			refusal = errors.Join(refusal, fmt.Errorf("%s would undo what a later version has changed in it\n%s",
+				e.Path, howToMerge(e.Path, e.Base, e.Copy)))
+		}
+	}
+	return refusal
+}
+
+// howToMerge returns the advice for merging what lies between two other files into a file.
+func howToMerge(file, base, newer string) string {
+	return fmt.Sprintf("merge the newer changes into the file, and apply it again "+
+		"('diff3 -m' takes the same files, and prints the result):\n    git merge-file %s %s %s\n"+
+		"if you mean to undo them, use --force", phrase.ForShell(file), phrase.ForShell(base), phrase.ForShell(newer))
+}
+
+// mergeVersions writes the texts of two versions beside the history, and returns the advice for merging them. Texts that
+// an earlier command has left there are removed.
+func (r Review) mergeVersions(file string, base, head rollout.Version) string {
+	dir := filepath.Join(config.AppliedDir(r.Home), "merge")
+	err := errors.Join(statefile.MakeDir(config.AppliedDir(r.Home), 0o711), statefile.MakeDir(dir, 0o700),
+		statefile.RemoveOthers(dir, nil))
+	write := func(v rollout.Version) string {
+		path := filepath.Join(dir, fmt.Sprintf("%d.toml", v.Number))
+		err = errors.Join(err, statefile.Replace(path, r.bundle(v).Text, 0o600))
+		return path
+	}
+	advice := howToMerge(file, write(base), write(head))
+	if err != nil {
+		return "add what 'tandem history' shows for those versions to the file; their texts could not be written: " + err.Error()
+	}
+	return advice
+}
+
+// bundle returns the files of a version. They are empty if no balancer has them.
+func (r Review) bundle(v rollout.Version) *config.Bundle {
+	if _, b, err := (store{r.Home}).files(v.Sum); err == nil {
+		return b
+	}
+	data, _ := r.Files(v.Sum)
+	b, _ := decodeBundle(data)
+	return b
+}
+
+// factsReader returns a function that gives the settings of a version, or nil if they cannot be read. A list that is
+// updated daily fills the history with large versions of one text, which is parsed only once.
+func (r Review) factsReader() func(rollout.Version) facts {
+	byText := map[string]facts{}
+	return func(v rollout.Version) facts {
+		b := r.bundle(v)
+		text := string(b.Text)
+		if byText[text] == nil {
+			if cfg, err := b.Parse(r.Home); err == nil {
+				byText[text] = cfg.Facts()
+			}
+		}
+		return byText[text]
+	}
+}
