@@ -42,8 +42,9 @@ func newImport() *cobra.Command {
 standard error marks lines as "changed" if they now behave slightly differently, or "left" if
 they were left out. The result names two key files, which 'tandem keygen' makes in its folder.
 
-The exit code is 1 if a line was left out, unless it is harmless, such as tuning. Once you
-have dealt with such a line, pass --accept FILE:LINE.
+The exit code is 1 if a line was left out, unless it is harmless, such as tuning. The result
+then lists these lines in unaccepted_losses, and Tandem does not start with it. Once you have
+dealt with them, delete that key, or import again with --accept FILE:LINE for each.
 
 --compare runs HAProxy and Tandem against mock servers, sends both the same requests, and
 shows the differences. It needs haproxy and read access to the certificates, but not root.
@@ -86,9 +87,10 @@ resolved from the file that contains them.`,
 			}
 			accepted, warnings := resolveAccepted(r.Report, accepted)
 			warnings = append(warnings, checkWarnings(r.TOML)...)
+			result := r.Locked(func(i report.Item) bool { return slices.Contains(accepted, placeOf(i)) })
 			if asJSON {
-				err = display.JSON(cmd.OutOrStdout(), r)
-			} else if _, err = io.WriteString(cmd.OutOrStdout(), r.TOML); err == nil {
+				err = display.JSON(cmd.OutOrStdout(), result)
+			} else if _, err = io.WriteString(cmd.OutOrStdout(), result.TOML); err == nil {
 				err = printImport(cmd.ErrOrStderr(), r.Report, accepted, all)
 			}
 			if err == nil && comparison {
@@ -228,7 +230,8 @@ func checkAccepted(items []report.Item, accepted []string) error {
 	}
 	if len(errs) > 0 {
 		all := strings.Join(slices.Concat(accepted, open, unserved, lost), " --accept ")
-		errs = append(errs, fmt.Errorf("read what the report says about each line, import again with --accept %s, and add what you need to the result", all))
+		errs = append(errs, fmt.Errorf("the result does not start until you accept that: read what the report says about each line, "+
+			"import again with --accept %s, and add what you need to the result", all))
 	}
 	return errors.Join(errs...)
 }

@@ -151,11 +151,17 @@ func (b binder) table(n *node, v reflect.Value, path string) {
 		}
 	}
 	for _, name := range n.order {
-		if !keys.known[name] {
+		if name == UnacceptedKey {
+			b.add(n.fields[name].key, "'tandem import' could not keep the meaning of these lines, and nobody has accepted that",
+				"read the import's report, add what you need to this file, and then delete the key "+UnacceptedKey)
+		} else if !keys.known[name] {
 			b.add(n.fields[name].key, fmt.Sprintf("unknown key %q", name), b.unknownRemedy(name, keys.known))
 		}
 	}
 }
+
+// UnacceptedKey lists what an import has lost. It is no key of any table, so a file that has it does not load.
+const UnacceptedKey = "unaccepted_losses"
 
 // field fills one field: a leaf, a table, a list of tables or a map of them.
 func (b binder) field(n *node, v reflect.Value, tag reflect.StructTag, owner position, path string) {

@@ -3,7 +3,9 @@ package importer
 import (
 	"bytes"
 	"fmt"
+	"strings"
 
+	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
 	"github.com/tandem-lb/tandem/internal/tools/importer/haproxy"
 	"github.com/tandem-lb/tandem/internal/tools/importer/keepalived"
@@ -59,6 +61,24 @@ func Import(sources []draft.Source, o draft.Options) (Result, error) {
 	}
 	return Result{TOML: text, Report: report.Sanitize(items)}, nil
 }
+
+// Locked returns the result with a first key that keeps it from starting, if it has losses that are not accepted.
+func (r Result) Locked(accepted func(report.Item) bool) Result {
+	var losses strings.Builder
+	for _, i := range r.Report {
+		if i.NeedsAccept() && !accepted(i) {
+			fmt.Fprintf(&losses, "  %s,\n", draft.Quote(fmt.Sprintf("%s:%d: %s", i.File, i.Line, i.Text)))
+		}
+	}
+	if losses.Len() > 0 {
+		r.TOML = fmt.Sprintf("%s%s = [\n%s]\n\n%s", lockComment, config.UnacceptedKey, &losses, r.TOML)
+	}
+	return r
+}
+
+const lockComment = `# This file does not do all that these lines did, and may let in clients that they kept out.
+# Tandem does not start with it. Read the import's report, add what you need, and delete this key.
+`
 
 // HAProxyText returns the text of a source as the import reads it, if it is a file of HAProxy.
 func HAProxyText(s draft.Source) (text []byte, is bool) {
