@@ -77,6 +77,7 @@ func (c *checker) check(path string, raw *rawConfig) {
 	c.coverage(raw)
 	c.proxyLoops(raw)
 	c.redirects(raw)
+	c.bypasses(raw.Frontend, cfg.Frontends)
 	cfg.Labels = c.labels(raw)
 	cfg.ACME = c.acme(raw)
 	for i, f := range raw.Frontend {
@@ -197,8 +198,15 @@ func (c *checker) control(raw *rawControl) Control {
 		}
 	}
 	if len(ctl.AdminTokens) > 0 && !raw.StatusCert.Set && ctl.Status.Port() != 0 && !ctl.Status.Addr().IsLoopback() {
-		c.warn(raw.AdminTokenFile.At, "the admin token crosses the network unencrypted: anybody who reads it can control the balancers",
-			`give status_certificate, or serve the page on this host alone: status = "127.0.0.1:1936", and connect through ssh -L`)
+		const (
+			msg    = "the admin token crosses the network unencrypted: anybody who reads it can control the balancers"
+			remedy = `give status_certificate, or serve the page on this host alone: status = "127.0.0.1:1936", and connect through ssh -L`
+		)
+		if raw.Status.Set {
+			c.warn(raw.AdminTokenFile.At, msg, remedy)
+		} else {
+			c.slip(raw.AdminTokenFile.At, msg, remedy+`; if you trust the network, write status = ":1936"`)
+		}
 	}
 	return ctl
 }
@@ -236,8 +244,11 @@ func (c *checker) vips(raws []*rawVIP) []VIP {
 			requireSameInGroup(c, "hook_timeout", raw.HookTimeout, first.HookTimeout, raw.Group.V)
 		} else {
 			if groups[raw.Group.V] = raw; len(groups) == election.MaxGroups+1 {
-				// no error, since a balancer without peers works all the same
-				c.warn(raw.Key, fmt.Sprintf("there are more than %d VIP groups, and adverts have no room for them: balancers will not hear each other", election.MaxGroups),
+				tell := c.slip // each balancer would hold all VIPs
+				if len(c.cfg.Cluster.Join) == 0 {
+					tell = c.warn // a balancer without peers works all the same
+				}
+				tell(raw.Key, fmt.Sprintf("there are more than %d VIP groups, and adverts have no room for them: balancers will not hear each other", election.MaxGroups),
 					"give VIPs that may move together the same group")
 			}
 		}

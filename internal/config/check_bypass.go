@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -11,9 +12,9 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// warnBypasses warns of a frontend without TLS that lets the visitors of a site get round what protects it on a frontend
+// bypasses reports a frontend without TLS that lets the visitors of a site get round what protects it on a frontend
 // with TLS. It compares kinds of protection, not their conditions.
-func (c *checker) warnBypasses(raws []*rawFrontend, all []settings.Frontend) {
+func (c *checker) bypasses(raws []*rawFrontend, all []settings.Frontend) {
 	for i := range all {
 		for k := range all {
 			plain, secure := &all[i], &all[k]
@@ -21,25 +22,28 @@ func (c *checker) warnBypasses(raws []*rawFrontend, all []settings.Frontend) {
 				continue
 			}
 			if pool, missing := bypassed(plain, secure); pool != "" {
-				c.warn(raws[i].Key,
+				c.gap(PlainFrontend, raws[i].Key,
 					fmt.Sprintf("frontend %s reaches pool %s without what protects it on frontend %s: %s", plain.Name, pool, secure.Name, strings.Join(missing, ", ")),
-					fmt.Sprintf(`give this frontend only listen and redirect = "https", and let a CDN use frontend %s; or repeat the protection here`, secure.Name))
+					fmt.Sprintf(`give this frontend only listen and redirect = "https", and let a CDN use frontend %s; `+
+						"or repeat the protection here; if this frontend is meant to go without it, write %s", secure.Name, allowAll))
 			}
 		}
 	}
 }
 
-// sameVisitors reports whether two frontends are plainly two entrances to one site: the first takes HTTPS visitors from a
-// proxy, or they are the ports 80 and 443 of one address. Any other port may be meant for insiders.
+// sameVisitors reports whether two frontends are plainly two entrances to one site. They share an address, and the first
+// takes the other's HTTPS visitors from a proxy, or they are the ports 80 and 443. Any other port may be meant for
+// insiders, and so is a port 80 with allow. A frontend that allows everybody is open on purpose.
 func sameVisitors(plain, secure *settings.Frontend) bool {
-	if plain.TLS != nil || secure.TLS == nil || plain.Mode != "http" || secure.Mode != "http" {
+	from, to := plain.Addr(), secure.Addr()
+	shareAddress := settings.Covers(from.Addr(), to.Addr()) || settings.Covers(to.Addr(), from.Addr())
+	if plain.TLS != nil || secure.TLS == nil || plain.Mode != "http" || secure.Mode != "http" || !shareAddress {
 		return false
 	}
 	if plain.RedirectHTTPS != 0 {
-		return plain.BehindProxy()
+		return plain.RedirectHTTPS == int(to.Port()) && plain.BehindProxy() && !isPublic(plain.Sources.Allow)
 	}
-	host, found := strings.CutSuffix(plain.Listen, ":80")
-	return found && secure.Listen == host+":443" && len(plain.Sources.Allow) == 0
+	return from.Port() == 80 && to.Port() == 443 && len(plain.Sources.Allow) == 0
 }
 
 // bypassed returns the first pool that plain reaches with fewer kinds of protection than secure, and the missing kinds.
@@ -56,7 +60,11 @@ func bypassed(plain, secure *settings.Frontend) (pool string, missing []string) 
 // protections returns, for each pool that f sends to, the kinds of protection that some of its requests meet.
 func protections(f *settings.Frontend) map[string][]string {
 	kinds := map[string][]string{}
-	for _, r := range append(slices.Clone(f.Rules), route.Rule{}) { // the last stands for requests without a rule
+	rules := f.Rules
+	if len(rules) == 0 || !matchesAll(&rules[len(rules)-1]) {
+		rules = append(slices.Clone(rules), route.Rule{}) // it stands for requests without a rule
+	}
+	for _, r := range rules {
 		if r.Status != 0 || r.Redirect != "" {
 			continue
 		}
@@ -73,14 +81,14 @@ func protections(f *settings.Frontend) map[string][]string {
 			}
 			add(f.TLS != nil && f.TLS.ClientCerts != "", "client certificates")
 			add(len(f.Sources.ConnectFrom) > 0, "connect_from")
-			add(len(f.Sources.Allow)+len(f.Sources.Deny) > 0, "allow or deny")
+			add(refusesSome(f.Sources.Allow, f.Sources.Deny), "allow or deny")
 			add(r.Auth != "", "a password")
 			add(r.Rate != nil, "a rate limit")
 			for i := range f.Filters {
 				if filter := &f.Filters[i]; filter.AppliesTo(&r, f.Pool) {
 					add(filter.Auth != "", "a password")
 					add(filter.ForwardAuth != nil, "a sign-in service")
-					add(len(filter.Allow)+len(filter.Deny) > 0, "allow or deny")
+					add(refusesSome(filter.Allow, filter.Deny), "allow or deny")
 					add(filter.Rate != nil || filter.KeyRate != nil, "a rate limit")
 				}
 			}
@@ -89,4 +97,8 @@ func protections(f *settings.Frontend) map[string][]string {
 	}
 	delete(kinds, "")
 	return kinds
+}
+
+func refusesSome(allow, deny []netip.Prefix) bool {
+	return len(deny) > 0 || len(allow) > 0 && !isPublic(allow)
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAFrontendThatBypassesProtectionIsAWarning(t *testing.T) {
+func TestAFrontendThatBypassesProtectionIsAnError(t *testing.T) {
 	const (
 		cdn      = `listen = ":80"; redirect = "https"; trusted = ["203.0.113.0/24"]`
 		web      = `; pool = "web"`
@@ -18,7 +18,14 @@ func TestAFrontendThatBypassesProtectionIsAWarning(t *testing.T) {
 		{cdn + web + password, password + `; FILTER; forward_auth = "b"; source_rate = "5/m"`, "a sign-in service, a rate limit"},
 		{cdn + `; RULE; split = ["b=1", "web=1"]`, password + `; allow = ["10.0.0.0/8"]`, "a password, allow or deny"},
 		{`listen = ":80"` + web, password, "a password"},
+		{`listen = "192.168.42.42:80"` + web, password, "a password"},
+		{strings.Replace(cdn, ":80", ":8080", 1) + web, password, "a password"},
+		{cdn + web + `; allow = ["10.0.0.0/8"]`, password, "a password"},
 
+		{`listen = ":80"; ` + allowAll + web, password, ""},
+		{cdn + web + "; " + allowAll, password, ""},
+		{`listen = ":80"` + web, "; " + allowAll, ""},
+		{`listen = ":80"` + web + `; RULE; redirect = "https://{host}{path}"`, password, ""},
 		{cdn + web + password, password, ""},
 		{cdn, password, ""},
 		{cdn + `; pool = "b"`, password, ""},
@@ -28,17 +35,17 @@ func TestAFrontendThatBypassesProtectionIsAWarning(t *testing.T) {
 	} {
 		text := `[[vip]]; address = "192.168.42.42"; [[frontend]]; ` + tc.plain + `; [[frontend]]; listen = ":443"; pool = "web"; tls = { names = ["a.example.com"] }` + tc.secure + rest
 		text = strings.NewReplacer("RULE", "[[frontend.rule]]", "FILTER", "[[frontend.filter]]", "; ", "\n").Replace(text)
-		cfg, err := Parse("t.toml", []byte("[cluster]\ngossip_key_file = \"gossip.key\"\nbalancer_key_file = \"balancer.key\"\n"+text), readTestKey)
+		cfg, err := parseWithSlips("t.toml", []byte("[cluster]\ngossip_key_file = \"gossip.key\"\nbalancer_key_file = \"balancer.key\"\n"+text), readTestKey)
 		if err != nil {
 			t.Fatalf("%s: %v", text, err)
 		}
 		got := ""
-		for _, w := range cfg.Warnings {
+		for _, w := range cfg.slips {
 			_, kinds, _ := strings.Cut(w.Msg, "without what protects it on frontend :443: ")
 			got += kinds
 		}
 		if got != tc.want {
-			t.Errorf("%s beside %s: warns of %q, want %q", tc.plain, tc.secure, got, tc.want)
+			t.Errorf("%s beside %s: lacks %q, want %q", tc.plain, tc.secure, got, tc.want)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func parsePoolBehind(t *testing.T, frontend, pool string) *Config {
 
 func TestOutsideHTTPOneServerIsInUseByDefault(t *testing.T) {
 	const tcp = "mode = 'tcp'\npool = 'db'"
-	const dualStackNAT = "mode = 'nat'\npool = 'db'\n[[vip]]\naddress = 'fd00::42'"
+	const dualStackNAT = "mode = 'nat'\nprotocol = 'tcp'\nallow = ['10.0.0.0/8']\npool = 'db'\n[[vip]]\naddress = 'fd00::42'"
 	for _, tc := range []struct {
 		frontend, pool, failback string
 		oneBackup                bool
@@ -32,8 +32,8 @@ func TestOutsideHTTPOneServerIsInUseByDefault(t *testing.T) {
 		{"pool = 'db'", serverAndBackups, "", false},
 		{tcp, serverAndBackups, "all", true},
 		{"mode = 'udp'\npool = 'db'", serverAndBackups, "all", true},
-		{"mode = 'nat'\npool = 'db'", serverAndBackups, "all", true},
-		{"mode = 'forward'\npool = 'db'", serverAndBackups, "all", true},
+		{"mode = 'nat'\nprotocol = 'tcp'\nallow = ['10.0.0.0/8']\npool = 'db'", serverAndBackups, "all", true},
+		{"mode = 'forward'\nprotocol = 'tcp'\npool = 'db'", serverAndBackups, "all", true},
 		{"mode = 'tcp'\npool = 'other'\nsni_pools = ['db.example.com=db']", serverAndBackups, "all", true},
 		{"mode = 'tcp'\npool = 'other'\nsni_pools = ['a.example.com=other']\nplain_pool = 'db'", serverAndBackups, "all", true},
 		{tcp, `backends = ["db1.internal:7", "db2.internal:7 backup"]`, "all", true},

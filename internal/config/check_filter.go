@@ -111,8 +111,11 @@ func headerEdits(l list) (all []route.HeaderEdit) {
 	return all
 }
 
-// warnHidden warns where a rule takes requests from a later one that would have protected them.
-func (c *frontendChecker) warnHidden(rules []route.Rule) {
+// ExemptPrefix begins the name of a rule whose requests are meant to skip the protections of the rules below it.
+const ExemptPrefix = "exempt-"
+
+// hidingRules reports the rules that take requests from a later one that would have protected them.
+func (c *frontendChecker) hidingRules(rules []route.Rule) {
 	if !slices.ContainsFunc(rules, func(r route.Rule) bool { return r.Auth != "" || r.Rate != nil || r.Status >= 400 }) {
 		return
 	}
@@ -121,9 +124,14 @@ func (c *frontendChecker) warnHidden(rules []route.Rule) {
 		return // it has been reported
 	}
 	for _, h := range table.Hidden() {
-		c.warn(c.raw.Rule[h.Rule].Key,
-			fmt.Sprintf("rule %s hides the %s of rule %s: a request that fits both follows only the first", rules[h.By].Name, h.What, rules[h.Rule].Name),
-			"move it to a [[frontend.filter]], which applies whichever rule routes the request; if the exception is intended, state it with not_host, not_path_prefix or the like")
+		first, later := rules[h.By].Name, rules[h.Rule].Name
+		if strings.HasPrefix(first, ExemptPrefix) {
+			continue
+		}
+		c.gap(HidingRule, c.raw.Rule[h.By].Key,
+			fmt.Sprintf("rule %s hides the %s of rule %s: a request that fits both follows only the first", first, h.What, later),
+			fmt.Sprintf("move the %s to a [[frontend.filter]], which applies whichever rule routes the request; "+
+				"if this rule is meant to skip the protections below it, give it name = %q", h.What, ExemptPrefix+first))
 	}
 }
 

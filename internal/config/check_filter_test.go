@@ -6,13 +6,23 @@ import (
 )
 
 func parseEntries(text string) (*Config, error) {
-	text = strings.NewReplacer("RULE", "[[frontend.rule]]", "FILTER", "[[frontend.filter]]", "; ", "\n").Replace(text)
-	users := "\n[auth.staff]\nusers = [\"b:$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy\"]\n"
-	return Parse("t.toml", []byte(completed(text)+users), readTestKey)
+	return Parse("t.toml", withEntries(text), readTestKey)
 }
 
-func TestARuleThatHidesProtectionIsAWarning(t *testing.T) {
+// parseStoredEntries is parseEntries for a stored version, which may have slips.
+func parseStoredEntries(text string) (*Config, error) {
+	return parseWithSlips("t.toml", withEntries(text), readTestKey)
+}
+
+func withEntries(text string) []byte {
+	text = strings.NewReplacer("RULE", "[[frontend.rule]]", "FILTER", "[[frontend.filter]]", "; ", "\n").Replace(text)
+	users := "\n[auth.staff]\nusers = [\"b:$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy\"]\n"
+	return []byte(completed(text) + users)
+}
+
+func TestARuleThatHidesProtectionIsAnError(t *testing.T) {
 	const admin = `; RULE; path_prefix = ["/admin"]; `
+	const exempt = `RULE; name = "exempt-images"; path_regex = '\.png$'`
 	for text, want := range map[string]string{
 		`RULE; host = ["api.example.com"]; pool = "api"` + admin + `auth = "staff"`:                        "password",
 		`RULE; path_prefix = ["/admin/api"]` + admin + `source_rate = "5/m"`:                               "limit",
@@ -26,19 +36,26 @@ func TestARuleThatHidesProtectionIsAWarning(t *testing.T) {
 		`RULE; host = ["a.example.com"]; redirect = "/"` + admin + `auth = "staff"`:                        "",
 		`RULE; path_prefix = ["/admin"]; source = ["10.0.0.0/8"]` + admin + `status = 403`:                 "",
 		`RULE; host = ["api.example.com"]; pool = "api"; FILTER; path_prefix = ["/admin"]; auth = "staff"`: "",
+
+		`RULE; path_prefix = ["/admin"]` + admin + `status = 403`:                                                     "refusal",
+		exempt + admin + `auth = "staff"`:                                                                             "",
+		exempt + `; RULE; host = ["b"]` + admin + `auth = "staff"`:                                                    "password",
+		`RULE; host = ["b"]; ` + exempt + `; auth = "staff"`:                                                          "password",
+		`RULE; host = ["a"]; path_prefix = ["/admin"]; auth = "staff"; RULE; host = ["a"]` + admin + `auth = "staff"`: "",
+		`RULE; host = ["a"]; path = ["/admin"]; auth = "staff"; RULE; host = ["a"]` + admin + `auth = "staff"`:        "password",
 	} {
-		cfg, err := parseEntries(text)
+		cfg, err := parseStoredEntries(text)
 		if err != nil {
 			t.Fatalf("%s: %v", text, err)
 		}
 		got := ""
-		for _, w := range cfg.Warnings {
-			if _, rest, found := strings.Cut(w.Msg, "rule 1 hides the "); found {
-				got, _, _ = strings.Cut(rest, " of rule 2")
-			}
+		for _, e := range cfg.slips {
+			_, rest, _ := strings.Cut(e.Msg, " hides the ")
+			what, _, _ := strings.Cut(rest, " of rule ")
+			got += what
 		}
 		if got != want {
-			t.Errorf("%s: warns of %q, want %q", text, got, want)
+			t.Errorf("%s: the hidden protection is %q, want %q", text, got, want)
 		}
 	}
 }

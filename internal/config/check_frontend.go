@@ -44,7 +44,6 @@ func (c *checker) frontends(raws []*rawFrontend, auths map[string]settings.Auth)
 		}
 		all = append(all, f)
 	}
-	c.warnBypasses(raws, all)
 	return all
 }
 
@@ -522,7 +521,7 @@ func (c *frontendChecker) rules() (all []route.Rule) {
 		}
 		all = append(all, r)
 	}
-	c.warnHidden(all)
+	c.hidingRules(all)
 	switch {
 	case len(c.raw.Rule) == 0:
 	case settings.Suffix(c.raw.Mode.V) != "":

@@ -25,7 +25,7 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 		}
 		for _, h := range slices.Concat(r.SetRequest, r.AddRequest) {
 			if format, _ := logformat.Parse(h[1], logformat.InRequest); format.HasIdentity() {
-				c.warn(at, fmt.Sprintf("the placeholder in %s is not replaced here, so the app gets the same text for every client", h[0]),
+				c.slip(at, fmt.Sprintf("the placeholder in %s is not replaced here, so the app gets the same text for every client", h[0]),
 					"put the header into format_request_headers of a filter")
 			}
 		}
@@ -45,7 +45,8 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 		if kind, name := filter.RateKey(); kind == route.KeyHeader && headers.Contains([]byte(name)) {
 			c.add(raw.Key, fmt.Sprintf("key_rate_by reads %s as the client sent it, not as a filter sets it, so a client could forge it", name), `write "user" for the user of a password`)
 		} else if kind == route.KeyHeader && len(f.Trusted) == 0 && (strings.EqualFold(name, f.ClientHeader) || strings.EqualFold(name, "X-Forwarded-For")) {
-			c.warn(raw.Key, fmt.Sprintf("key_rate_by reads %s as the client sent it, so each address that a client makes up has a new allowance", name), "use source_rate to limit each address")
+			c.slip(raw.Key, fmt.Sprintf("key_rate_by reads %s as the client sent it, so each address that a client makes up has a new allowance", name),
+				"use source_rate to limit each address, or list the proxies that set this header in trusted")
 		}
 		c.signInFilter(raw.Key, filter, signIn)
 		if !siteWide.IsGuardFilter(filter) {
@@ -57,7 +58,7 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 			c.warn(raw.Key, "this needs the user of a password, but no rule or filter of the frontend demands one",
 				"add a filter with auth, or one with a header such as Remote-User in forward_auth_headers")
 		case filter.ReadsUser() && filter.ForwardAuth != nil:
-			c.warn(raw.Key, "the condition on the user decides whether this sign-in service is asked, so it does not see the user that the service names", twoFilters)
+			c.slip(raw.Key, "the condition on the user decides whether this sign-in service is asked, so it does not see the user that the service names", twoFilters)
 		}
 	}
 }

@@ -59,15 +59,10 @@ func TestAHeaderThatDoesNotSayWhoTheClientIsGetsAWarning(t *testing.T) {
 		signIn + `RULE; header = ["x-user: ann"]; pool = "api"`:               "fits no request",
 		signIn + `RULE; not_header = ["x-user: eve"]; pool = "api"`:           "turns away every request",
 		signIn + `not_header = ["X-User"]`:                                    "whatever its value is",
-		signIn + `user = ["ann"]`:                                             "does not see the user",
 		signIn + `FILTER; not_header = ["X-User"]; cors_origins = ["*"]`:      "allows no origin",
 		signIn + `RULE; header = ["Authorization"]; pool = "api"`:             "",
 		signIn + limit + `"header:X-User"`:                                    "",
-		realIP + limit + `"header:x-real-ip"`:                                 "a new allowance",
-		limit + `"header:X-Forwarded-For"`:                                    "a new allowance",
 		realIP + `trusted = ["10.0.0.0/8"]; ` + limit + `"header:X-Real-IP"`:  "",
-		`FILTER; auth = "staff"; set_request_headers = ["X-User: %[user]"]`:   "not replaced",
-		`RULE; auth = "staff"; add_request_headers = ["X-User: %[user]"]`:     "not replaced",
 		`FILTER; set_request_headers = ["X-Share: 100%"]`:                     "",
 	} {
 		cfg, err := parseEntries(text)
@@ -75,6 +70,28 @@ func TestAHeaderThatDoesNotSayWhoTheClientIsGetsAWarning(t *testing.T) {
 			t.Fatalf("%s: %v", text, err)
 		}
 		if got := fmt.Sprint(cfg.Warnings); !strings.Contains(got, want) || want == "" && len(cfg.Warnings) > 0 {
+			t.Errorf("%s: %s, want %q", text, got, want)
+		}
+	}
+}
+
+func TestAProtectionThatCannotWorkIsASlip(t *testing.T) {
+	const (
+		realIP = `[[frontend]]; listen = ":80"; pool = "web"; client_address_header = "X-Real-IP"; `
+		limit  = `FILTER; key_rate = "5/d"; key_rate_by = `
+	)
+	for text, want := range map[string]string{
+		`FILTER; forward_auth = "web"; forward_auth_headers = ["X-User"]; user = ["ann"]`: "does not see the user",
+		realIP + limit + `"header:x-real-ip"`:                                             "a new allowance",
+		limit + `"header:X-Forwarded-For"`:                                                "a new allowance",
+		`FILTER; auth = "staff"; set_request_headers = ["X-User: %[user]"]`:               "not replaced",
+		`RULE; auth = "staff"; add_request_headers = ["X-User: %[user]"]`:                 "not replaced",
+	} {
+		cfg, err := parseStoredEntries(text)
+		if err != nil {
+			t.Fatalf("%s: %v", text, err)
+		}
+		if got := fmt.Sprint(cfg.Slips()); !strings.Contains(got, want) {
 			t.Errorf("%s: %s, want %q", text, got, want)
 		}
 	}

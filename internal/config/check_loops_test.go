@@ -31,7 +31,7 @@ pool.web.backends = [%q]
 		{web, "10.0.0.11:3000", false},
 		{web, "127.0.0.1:81", false}, // a chain of two frontends
 		{`listen = "10.0.0.42:80", pool = "web"`, "10.0.0.11:80", false},
-		{web + `, mode = "forward"`, "10.0.0.11:80", false},
+		{web + `, mode = "forward", protocol = "tcp"`, "10.0.0.11:80", false},
 	} {
 		cfg, err := Parse("tandem.toml", fmt.Appendf(nil, site, c.frontend, c.backend), nil)
 		if err != nil {

@@ -18,6 +18,10 @@ func (c *frontendChecker) nat(f *settings.Frontend) {
 		return
 	}
 	f.NATSource = t.V
+	if !c.raw.leafOf(&c.raw.Allow).Set && !c.raw.AllowFiles.Set {
+		c.slip(c.raw.Mode.At, `mode "nat" needs allow: its clients bypass the input rules of this host's firewall`,
+			`list the networks of the clients, as in allow = ["10.0.0.0/8"]; for a public port, write `+allowAll)
+	}
 	if i := slices.IndexFunc(c.cfg.Pools, func(p Pool) bool { return p.Name == f.Pool }); i >= 0 {
 		p := &c.cfg.Pools[i]
 		f.NATByAddress, f.NATCloseOnDown = p.Policy == "hash" && p.Hash.On == "source", p.CloseOnDown

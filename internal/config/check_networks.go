@@ -17,6 +17,14 @@ import (
 // noClient stands in a condition whose files are empty, since one without any network would fit every client.
 var noClient = netip.PrefixFrom(netip.IPv6Unspecified(), 128)
 
+// allowAll is how a frontend says that it is open to everybody on purpose.
+const allowAll = `allow = ["0.0.0.0/0", "::/0"]`
+
+// isPublic reports whether a list of networks has all addresses of a family.
+func isPublic(networks []netip.Prefix) bool {
+	return slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Bits() == 0 })
+}
+
 // accessFiles adds the networks of allow_files and deny_files. table names a filter, or is empty for the frontend itself.
 func (c *frontendChecker) accessFiles(table string, raw *rawAccessFiles, allow, deny *[]netip.Prefix) {
 	c.addNetworks(table, raw.DenyFiles, deny)

@@ -100,12 +100,13 @@ func TestSettingsThatDifferAreADifferenceWhateverTheKeysSay(t *testing.T) {
 
 func TestAnotherCarrierOfAPortBreaksItsConnections(t *testing.T) {
 	const tcp = "listen = \":5432\"\nmode = \"tcp\""
+	const nat = "mode = 'nat'\nprotocol = 'both'\nallow = ['10.0.0.0/8']"
 	for to, want := range map[string]string{
-		"listen = ':5432'\nmode = 'nat'":                 `[~ frontend.:5432.mode: "tcp" → "nat"  (breaks its open connections)]`,
-		"listen = ':5432'\nmode = 'forward'":             `[~ frontend.:5432.mode: "tcp" → "forward"  (breaks its open connections)]`,
-		"listen = '192.168.42.42:5432'\nmode = 'nat'":    `[+ frontend.192.168.42.42:5432  (breaks its open connections) - frontend.:5432]`,
-		"listen = ':5433'\nmode = 'nat'":                 `[+ frontend.:5433 - frontend.:5432]`,
-		"listen = ':5432'\nmode = 'tcp'\nname = 'other'": `[+ frontend.other - frontend.:5432]`,
+		"listen = ':5432'\n" + nat:                              `[~ frontend.:5432.allow: [] → ["10.0.0.0/8"] ~ frontend.:5432.mode: "tcp" → "nat"  (breaks its open connections)]`,
+		"listen = ':5432'\nmode = 'forward'\nprotocol = 'both'": `[~ frontend.:5432.mode: "tcp" → "forward"  (breaks its open connections)]`,
+		"listen = '192.168.42.42:5432'\n" + nat:                 `[+ frontend.192.168.42.42:5432  (breaks its open connections) - frontend.:5432]`,
+		"listen = ':5433'\n" + nat:                              `[+ frontend.:5433 - frontend.:5432]`,
+		"listen = ':5432'\nmode = 'tcp'\nname = 'other'":        `[+ frontend.other - frontend.:5432]`,
 	} {
 		was, is := mustLoad(t, configtest.Sparse), mustLoad(t, strings.Replace(configtest.Sparse, tcp, to, 1))
 		back := fmt.Sprint(config.Diff(is, was))

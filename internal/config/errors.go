@@ -22,7 +22,19 @@ type Error struct {
 	Source string `json:"source,omitempty"` // the line itself, at most its first 200 characters
 	Msg    string `json:"msg"`              // what is wrong
 	Remedy string `json:"remedy,omitempty"` // how to fix it
+
+	Gap Gap `json:"-"` // set if the error is a gap in a protection, which its author can declare to be meant
 }
+
+// Gap is a way by which requests get round a protection.
+type Gap int
+
+// The gaps. Each error is at the head of the table that can declare its gap to be meant.
+const (
+	NoGap         Gap = iota
+	HidingRule        // a rule takes requests from a later one that protects; it may have a name with [ExemptPrefix]
+	PlainFrontend     // a frontend without TLS lacks a protection of the one with TLS; it may allow everybody
+)
 
 // Error returns the message with its line, a caret below the place, and the
 // remedy:
@@ -99,6 +111,12 @@ func (r *report) add(at position, msg, remedy string) {
 
 func (r *report) warn(at position, msg, remedy string) {
 	r.warnings = append(r.warnings, at.error(msg, remedy))
+}
+
+// gap reports a slip that is a [Gap].
+func (r *report) gap(kind Gap, at position, msg, remedy string) {
+	r.slip(at, msg, remedy)
+	r.slips[len(r.slips)-1].Gap = kind
 }
 
 // noEffect reports each given value that has no effect. why completes the sentence that begins with the value's key.

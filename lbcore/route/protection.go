@@ -86,26 +86,27 @@ func (r *Rule) lacks(later *Rule) string {
 	return ""
 }
 
-// maxHidden bounds the result of Table.Hidden.
-const maxHidden = 20
-
-// Hidden finds the protecting rules that requests may bypass by matching an earlier rule, and pairs each with the first
-// such earlier rule. An earlier rule that is entirely within a later refusal is a deliberate exception, and is not
-// reported. Any two regular expressions are assumed to overlap.
+// Hidden finds the rules by which requests may bypass a later rule that protects, and pairs each with the first such later
+// rule. A rule for a part of a later refusal is a deliberate exception, and is not reported. Any two regular expressions
+// are assumed to overlap.
 func (t *Table) Hidden() (all []Hidden) {
-	for k := range t.rules {
-		later := &t.rules[k]
-		if later.Auth == "" && later.Rate == nil && later.Status < 400 {
-			continue
+	var protecting []int
+	for k, r := range t.rules {
+		if r.Auth != "" || r.Rate != nil || r.Status >= 400 {
+			protecting = append(protecting, k)
 		}
-		for i := range k {
-			if what := t.rules[i].hides(later); what != "" && t.rules[i].overlaps(later) {
+	}
+	for i := range t.rules {
+		first := &t.rules[i]
+		above, _ := slices.BinarySearch(protecting, i)
+		for _, k := range protecting[above:] {
+			later := &t.rules[k]
+			takesCommonRequests := func(j int) bool { return t.rules[j].coversCommon(first, later) }
+			what := first.hides(later)
+			if k > i && what != "" && first.overlaps(later) && !slices.ContainsFunc(protecting[:above], takesCommonRequests) {
 				all = append(all, Hidden{i, k, what})
 				break
 			}
-		}
-		if len(all) == maxHidden {
-			break
 		}
 	}
 	return all
@@ -129,7 +130,7 @@ func (t *Table) HiddenFor(r *Request, i int) (all []Hidden) {
 
 func (c *rule) hides(later *rule) string {
 	what := c.lacks(later.Rule)
-	if what == "refusal" && later.covers(c) {
+	if what == "refusal" && later.covers(c) && !c.shadows(later) {
 		return ""
 	}
 	return what
@@ -200,14 +201,37 @@ func anchoredStart(expr string) string {
 }
 
 // covers reports whether every request that fits o is known to fit c.
-func (c *rule) covers(o *rule) bool {
+func (c *rule) covers(o *rule) bool { return c.coversCommon(o, o) }
+
+// coversCommon reports whether every request that fits both a and b is known to fit c.
+func (c *rule) coversCommon(a, b *rule) bool {
+	for _, covers := range conditionsCovered {
+		if !covers(c, a) && (a == b || !covers(c, b)) {
+			return false
+		}
+	}
+	return len(c.except) == 0 && !c.byCertificate
+}
+
+// conditionsCovered reports, for each kind of condition, whether every request that fits o's is known to fit c's.
+var conditionsCovered = []func(c, o *rule) bool{
+	(*rule).coversHosts,
+	(*rule).coversPaths,
+	(*rule).coversMethods,
+	func(c, o *rule) bool { return subset(c.Headers, o.Headers) },
+	func(c, o *rule) bool { return subset(c.HeaderRegex, o.HeaderRegex) },
+	func(c, o *rule) bool { return subset(c.QueryRegex, o.QueryRegex) },
+	func(c, o *rule) bool { return len(c.Sources) == 0 || len(o.Sources) > 0 && c.coversSources(o) },
+}
+
+func (c *rule) coversHosts(o *rule) bool {
+	return !c.byHost || o.byHost && (o.HostRegex == "" || o.HostRegex == c.HostRegex) && every(o.hosts, c.coversHost)
+}
+
+func (c *rule) coversPaths(o *rule) bool {
 	below := func(p []byte) bool { return c.prefix(p) >= 0 || c.begin(p) }
-	hosts := !c.byHost || o.byHost && (o.HostRegex == "" || o.HostRegex == c.HostRegex) && every(o.hosts, c.coversHost)
-	paths := !c.byPath || o.byPath && every(o.paths, c.matchesPath) && every(o.prefixes, below) &&
+	return !c.byPath || o.byPath && every(o.paths, c.matchesPath) && every(o.prefixes, below) &&
 		(o.Regex == c.Regex || o.regex == nil && every(o.begins, below))
-	return hosts && paths && len(c.except) == 0 && !c.byCertificate && c.coversMethods(o) &&
-		subset(c.Headers, o.Headers) && subset(c.HeaderRegex, o.HeaderRegex) && subset(c.QueryRegex, o.QueryRegex) &&
-		(len(c.Sources) == 0 || len(o.Sources) > 0 && c.coversSources(o))
 }
 
 // coversMethods reports whether c's list of methods allows every method that o's list allows. An empty list allows all.

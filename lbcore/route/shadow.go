@@ -13,10 +13,13 @@ type Pair struct{ First, Second int }
 // maxCompared limits the comparisons to the first so many rules, because comparing all pairs takes quadratic time.
 const maxCompared = 1000
 
+// maxPairs bounds the results.
+const maxPairs = 20
+
 // pairs finds each rule for which is(earlier, rule) holds with some earlier rule, and pairs it with the first such
 // rule.
 func pairs(rules []rule, is func(earlier, later *rule) bool) (all []Pair) {
-	for k := 0; k < min(len(rules), maxCompared) && len(all) < maxHidden; k++ {
+	for k := 0; k < min(len(rules), maxCompared) && len(all) < maxPairs; k++ {
 		for i := range k {
 			if is(&rules[i], &rules[k]) {
 				all = append(all, Pair{i, k})
@@ -67,7 +70,7 @@ func (t *Table) Alternating(pool string, is func(a, b string) bool) (all [][2]st
 	judged := map[[2]string]bool{}
 	judge := func(a, b string) {
 		pair := [2]string{min(a, b), max(a, b)}
-		if a == b || !is(a, b) || judged[pair] || len(all) == maxHidden {
+		if a == b || !is(a, b) || judged[pair] || len(all) == maxPairs {
 			return
 		}
 		judged[pair] = true

@@ -81,7 +81,7 @@ var others = map[string]string{
 	"frontend.filter.host": `["other.example"]`, "frontend.filter.path": `["/other"]`, "not_host": `["other.example"]`, "not_method": `["PUT"]`, "not_path": `["/other"]`,
 	"not_path_prefix": `["/other"]`, "not_header": `["X-Other"]`, "split": `["web=1", "api=1"]`, "forward_auth": `"api"`, "forward_auth_headers": `["X-Other"]`,
 	"edit_request_headers": `["X-Other: a b"]`, "edit_response_headers": `["X-Other: a b"]`,
-	"frontend.rule.redirect": `"/other"`, "frontend.rule.status": "307",
+	"frontend.rule.redirect": `"/other"`, "frontend.rule.status": "307", "frontend.rule.path_regex": `"^/other/([0-9]+)$"`,
 	"set_request_headers": `["X-Other: b"]`, "add_request_headers": `["X-Other: b"]`, "remove_request_headers": `["X-Other"]`,
 	"set_response_headers": `["X-Other: b"]`, "add_response_headers": `["X-Other: b"]`, "remove_response_headers": `["X-Other"]`,
 	"frontend.compression.algorithms": `["gzip"]`, "types": `["text/html"]`, "frontend.tls.names": `["other.example.com"]`, "email": `"other@example.com"`, "endpoint": `"http://127.0.0.1:4319"`, "directory": `"https://ca.example/"`, "dns": `["/bin/other"]`,

@@ -133,11 +133,13 @@ address = %q
 [[frontend]]
 listen = ":%d"
 mode = "forward"
+protocol = "both"
 pool = "web"
 [pool.web]
 [[frontend]]
 listen = ":%d"
 mode = "forward"
+protocol = "both"
 pool = "bulk"
 [pool.bulk]
 backends = [%s]

@@ -178,7 +178,8 @@ func natStacks(o options, ports []uint16, servers []hostAddr) []*stack {
 			backends = append(backends, strconv.Quote(s.at(serverPort)+ourOption))
 			theirs += fmt.Sprintf("\tserver %s %s%s\n", s.name, s.at(serverPort), theirOption)
 		}
-		ours += fmt.Sprintf("[[frontend]]\nlisten = \":%d\"\nmode = \"nat\"\npool = \"port%[1]d\"\n[pool.port%[1]d]\nbackends = [%s]\n", port, strings.Join(backends, ", "))
+		ours += fmt.Sprintf("[[frontend]]\nlisten = \":%d\"\nmode = \"nat\"\nprotocol = \"both\"\nallow = [\"0.0.0.0/0\"]\n"+
+			"pool = \"port%[1]d\"\n[pool.port%[1]d]\nbackends = [%s]\n", port, strings.Join(backends, ", "))
 	}
 	add(sitePort, appPort, apps, "", " check")
 	for _, port := range ports {

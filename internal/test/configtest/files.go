@@ -105,6 +105,8 @@ sni_pools = ["www.example.com=web"]
 [[frontend]]
 listen = ":5432"
 mode = "nat"
+protocol = "both"
+allow = ["0.0.0.0/0", "::/0"]
 nat_source = "client"
 pool = "db"
 [pool.web]

@@ -148,6 +148,7 @@ func (r *run) readRecipe() (others []string, err error) {
 	}
 	if r.Mode == "nat" {
 		conf = regexp.MustCompile(`(?m)^policy *= *"leastconn".*`).ReplaceAllString(conf, "")
+		conf = strings.ReplaceAll(conf, "[[frontend]]\n", "[[frontend]]\nprotocol = 'tcp'\n")
 	}
 	r.failsBack = strings.Contains(conf, ` backup"`) && !regexp.MustCompile(`(?m)^failback *= *"never"`).MatchString(conf)
 	for _, b := range doc.Blocks[i+1:] {

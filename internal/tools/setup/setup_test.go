@@ -120,7 +120,7 @@ func pass(t *testing.T, second Setup, give func(enroll.Joiner) (enroll.Files, er
 
 func TestAJoinerGetsAllThatTheFileNamesInPlaceOfItsComments(t *testing.T) {
 	elsewhere := filepath.Join(t.TempDir(), "503.html")
-	text := strings.Replace(invitedTo, "[pool.web]", "error_pages = [\"503="+elsewhere+"\"]\n[pool.web]", 1) + "[control]\nadmin_token_file = \"DIR/admin.token\"\n"
+	text := strings.Replace(invitedTo, "[pool.web]", "error_pages = [\"503="+elsewhere+"\"]\n[pool.web]", 1) + "[control]\nstatus = \":1936\"\nadmin_token_file = \"DIR/admin.token\"\n"
 	first, second := pairOf(t, text)
 	const comments = "\ufeff# [cluster]\r\n"
 	for path, text := range map[string]string{first.path("admin.token"): "0123456789abcdef0123456789abcdef\n", elsewhere: "sorry", second.path(configName): comments} {
@@ -150,7 +150,7 @@ func TestAJoinerGetsAllThatTheFileNamesInPlaceOfItsComments(t *testing.T) {
 }
 
 func TestAMachineThatLacksFilesCanTryAgain(t *testing.T) {
-	first, second := pairOf(t, invitedTo+"\n[control]\nadmin_token_file = \"DIR/admin.token\"\n")
+	first, second := pairOf(t, invitedTo+"\n[control]\nstatus = \":1936\"\nadmin_token_file = \"DIR/admin.token\"\n")
 	const token = "0123456789abcdef0123456789abcdef\n"
 	if err := os.WriteFile(first.path("admin.token"), []byte(token), 0o600); err != nil {
 		t.Fatal(err)

@@ -21,7 +21,7 @@ func TestCheckRefusesForwardedBackendsOfAnotherSegment(t *testing.T) {
 		{"tcp", "172.16.0.9:5432", ""},
 	} {
 		file := filepath.Join(t.TempDir(), "tandem.toml")
-		text := "[[vip]]\naddress = \"192.168.42.42\"\n[[frontend]]\nlisten = \":5432\"\npool = \"db\"\nmode = \"" + tc.mode + "\"\n[pool.db]\nbackends = [\"" + tc.backend + "\"]\n"
+		text := "[[vip]]\naddress = \"192.168.42.42\"\n[[frontend]]\nlisten = \":5432\"\npool = \"db\"\nprotocol = \"both\"\nmode = \"" + tc.mode + "\"\n[pool.db]\nbackends = [\"" + tc.backend + "\"]\n"
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

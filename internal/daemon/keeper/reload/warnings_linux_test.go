@@ -6,12 +6,12 @@ import (
 )
 
 func TestTheResultOfAReloadHasTheWarningsOfItsFile(t *testing.T) {
-	const rules = "[[frontend.rule]]\nhost = [\"api\"]\n[[frontend.rule]]\npath = [\"/login\"]\nsource_rate = \"5/m\"\n"
+	const rules = "[[frontend.rule]]\nhost = [\"api\"]\n[[frontend.rule]]\nhost = [\"api\"]\n"
 	p, err := readInChild(t.Context(), readRequestFor(t, "[pool.web]\n[[frontend]]\nlisten = \":80\"\npool = \"web\"\n"+rules))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := withWarnings("done", p.Config.Warnings); !strings.Contains(got, "tandem.toml:7: rule 1 hides the limit of rule 2") {
+	if got := withWarnings("done", p.Config.Warnings); !strings.Contains(got, "tandem.toml:7: rule 2 never applies") {
 		t.Errorf("the result is %q", got)
 	}
 }

@@ -23,7 +23,7 @@ func TestApplyCarriesTheLongestListOfNetworks(t *testing.T) {
 	p.Ready()
 	list := filepath.Join(p.Dirs["lb1"], "blocked.txt")
 	const deny = "deny_files = [\"blocked.txt\"]\n"
-	p.Put(p.File("lb1"), p.Conf+rig.PlainWeb(81)+deny+rig.PlainWeb(82)+"mode = \"nat\"\n"+deny)
+	p.Put(p.File("lb1"), p.Conf+rig.PlainWeb(81)+deny+rig.PlainWeb(82)+rig.Mode("nat")+deny)
 	served := func(want bool) {
 		t.Helper()
 		for _, at := range []string{"192.168.42.11:81", "192.168.42.12:81", "192.168.42.42:82"} {

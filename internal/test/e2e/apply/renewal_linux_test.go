@@ -25,6 +25,7 @@ func newTLSPair(t *testing.T, moreKeys string) *tlsPair {
 	}
 	p := &tlsPair{ApplyPair: rig.NewApplyPair(rig.NewSite(t)), root: ct.Issue(nil, "Root", ct.CA)}
 	p.issuer = ct.Issue(p.root, "One", ct.CA)
+	p.Conf = strings.Replace(p.Conf, "[[frontend]]\n", "[[frontend]]\n"+rig.AllowAll, 1) // port 80 asks for no certificate
 	p.Conf += "[[frontend]]\nlisten = \":443\"\npool = \"web\"\ntls = { certificates = [\"site.pem\"]" + moreKeys + " }\n"
 	p.Ready()
 	p.save("root.pem", ct.PEM(p.root))

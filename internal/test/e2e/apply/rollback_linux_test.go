@@ -23,7 +23,7 @@ func TestRollbackOfANewVIPLosesNothingAndSaysWhatItWaitsFor(t *testing.T) {
 	}
 	p.Ready()
 	p.NoneFailed(p.Load(func() {
-		p.Put(p.File("lb1"), strings.Replace(p.Conf, `"tcp"`, `"nat"`, 1))
+		p.Put(p.File("lb1"), strings.Replace(p.Conf, "mode = \"tcp\"\n", rig.Mode("nat"), 1))
 		p.Refused("lb1", "would be reset, or hang", "apply", "--dry-run")
 		p.Put(p.File("lb1"), p.Conf+rig.SecondVIP)
 		p.Run("lb1", "unless you run 'tandem confirm'", "apply", "--confirm", "1h")

@@ -149,6 +149,8 @@ const staleNATConf = `
 [[frontend]]
 listen = ":8080"
 mode = "nat"
+protocol = "both"
+allow = ["0.0.0.0/0", "::/0"]
 pool = "zone"
 [pool.zone]
 backends = ["192.168.42.23:3000 nocheck"]

@@ -23,6 +23,8 @@ address = "fd42::42"
 [[frontend]]
 listen = ":3000"
 mode = "nat"
+protocol = "both"
+allow = ["0.0.0.0/0", "::/0"]
 pool = "pushers"
 idle_timeout = "10m"
 [pool.pushers]

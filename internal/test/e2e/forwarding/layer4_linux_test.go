@@ -73,7 +73,7 @@ func TestSixtyFourFrontendsForward(t *testing.T) {
 	s.Command("web1", rig.RequireProgram(t, "sysctl", "procps"), "net.ipv4.conf.all.arp_ignore=1", "net.ipv4.conf.all.arp_announce=2")
 	s.IP("web1", "address add 192.168.42.42/32 dev lo")
 	for port := 3000; port < 3064; port++ {
-		s.Conf += fmt.Sprintf("[[frontend]]\nlisten = \":%d\"\nmode = \"forward\"\npool = \"p%[1]d\"\n[pool.p%[1]d]\nbackends = [\"192.168.42.21:%[1]d\"]\n", port)
+		s.Conf += fmt.Sprintf("[[frontend]]\nlisten = \":%d\"\nmode = \"forward\"\nprotocol = \"both\"\npool = \"p%[1]d\"\n[pool.p%[1]d]\nbackends = [\"192.168.42.21:%[1]d\"]\n", port)
 		l, err := s.Hosts["web1"].Listen("tcp", netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(port)))
 		s.Must(err)
 		defer l.Close()

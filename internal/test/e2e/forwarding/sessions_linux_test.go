@@ -19,7 +19,8 @@ func TestRealSessionsSurvivePowerLossesWithNAT(t *testing.T) {
 	s := rig.NewSite(t)
 	s.Conf = "[cluster]\njoin = [\"192.168.42.11\", \"192.168.42.12\"]\n[proxy]\ntimeout = \"4s\"\n[[vip]]\naddress = \"192.168.42.42\"\n"
 	for _, port := range sessions.Ports {
-		s.Conf += fmt.Sprintf("[[frontend]]\nlisten = \":%d\"\nmode = \"nat\"\npool = \"p%[1]d\"\n[pool.p%[1]d]\nbackends = [\"192.168.42.21:%[1]d nocheck\"]\n", port)
+		s.Conf += fmt.Sprintf("[[frontend]]\nlisten = \":%d\"\n"+rig.Mode("nat")+
+			"pool = \"p%[1]d\"\n[pool.p%[1]d]\nbackends = [\"192.168.42.21:%[1]d nocheck\"]\n", port)
 	}
 	s.StartLB(rig.Balancers...)
 	servers, err := sessions.Serve(t.Context(), s.Hosts["web1"], t.TempDir())

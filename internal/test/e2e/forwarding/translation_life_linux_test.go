@@ -79,7 +79,7 @@ func TestTranslatedConnectionsOfBothHalvesOutliveASplit(t *testing.T) {
 
 func TestAStoppingAgentWaitsForTranslatedConnections(t *testing.T) {
 	s := rig.NewSite(t)
-	s.Conf = rig.PairConf("") + "[[frontend]]\nlisten = \":7\"\nmode = \"nat\"\npool = \"web\"\n"
+	s.Conf = rig.PairConf("") + "[[frontend]]\nlisten = \":7\"\npool = \"web\"\n" + rig.Mode("nat")
 	s.StartLB("lb1")
 	s.StartApp("web1")
 	s.UntilTranslation("lb1", "the app gets connections", func(tr rig.Translation) bool { return len(tr.Backends) == 1 })

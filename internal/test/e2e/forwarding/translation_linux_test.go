@@ -239,7 +239,7 @@ func TestAllFrontendsTranslateBesideSpread(t *testing.T) {
 	s.Conf += "[[frontend]]\nlisten = \":80\"\nmode = \"tcp\"\npool = \"echo\"\n"
 	const firstPort, ports = 2000, 254
 	for i := range ports {
-		s.Conf += fmt.Sprintf("[[frontend]]\nlisten = \":%d\"\nmode = \"nat\"\npool = \"echo\"\n", firstPort+i)
+		s.Conf += fmt.Sprintf("[[frontend]]\nlisten = \":%d\"\npool = \"echo\"\n", firstPort+i) + rig.Mode("nat")
 	}
 	s.ServeWho("web1")
 	s.ServeWho("web2")

@@ -18,6 +18,8 @@ backends = ["192.168.42.21:7000", "192.168.42.22:7000", "192.168.42.23:7000"]`) 
 [[frontend]]
 listen = ":8"
 mode = "nat"
+protocol = "both"
+allow = ["0.0.0.0/0", "::/0"]
 pool = "data"
 [[frontend]]
 listen = ":9"

@@ -86,6 +86,8 @@ tls.certificates = [%q]
 [[frontend]]
 listen = ":7"
 mode = "nat"
+protocol = "both"
+allow = ["0.0.0.0/0", "::/0"]
 pool = "echo"
 [pool.echo]
 backends = ["192.168.42.22:7000"]

@@ -52,7 +52,7 @@ func TestAnImportedVirtualServerOpensOnlyItsProtocol(t *testing.T) {
 			})
 
 			// A reload that closes a protocol also ends its flows.
-			rig.Write(t, file, strings.Replace(conf, ":3002\"\n", ":3002\"\nprotocol = \"tcp\"\n", 1))
+			rig.Write(t, file, strings.Replace(conf, `protocol = "both"`, `protocol = "tcp"`, 1))
 			s.Run("lb1", "reload")
 			s.Until("only TCP reaches the server", func() (bool, string) {
 				got := nameOverTCP(s, 3002) + "/" + nameOverUDP(s, 3002)

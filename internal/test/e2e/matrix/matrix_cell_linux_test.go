@@ -273,7 +273,8 @@ func (c *cell) configuration() string {
 	if c.frontend == "" {
 		text += fmt.Sprintf("[track.service]\ncommand = [\"/bin/sh\", \"-c\", 'test ! -e \"%s/$TANDEM_NODE.fails\"']\nweight = 255\n", c.dir)
 	} else {
-		text += fmt.Sprintf("[proxy]\ntimeout = \"4s\"\n[[frontend]]\nlisten = \":80\"\nmode = %q\npool = \"web\"\n[pool.web]\nbackends = %s\n", c.frontend, c.backendList())
+		text += fmt.Sprintf("[proxy]\ntimeout = \"4s\"\n[[frontend]]\nlisten = \":80\"\n%spool = \"web\"\n[pool.web]\nbackends = %s\n",
+			rig.Mode(c.frontend), c.backendList())
 	}
 	if c.firewall {
 		// The firewall forgets the connections of clients that were told to reconnect. So a balancer that returns gets no

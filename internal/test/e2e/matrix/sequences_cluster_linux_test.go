@@ -63,7 +63,7 @@ func newCluster(t *testing.T, q sequence) *cluster {
 		fmt.Sprintf("[[frontend]]\nlisten = \":%d\"\nmode = \"tcp\"\npool = \"echo\"\n", proxiedPort) +
 		"[pool.echo]\nbackends = " + strings.ReplaceAll(c.backendList(), ":80", fmt.Sprint(":", layer4Port)) + "\n"
 	if c.layer4 != "" {
-		more += fmt.Sprintf("[[frontend]]\nlisten = \"%v:%d\"\nmode = %q\npool = \"echo\"\n", rig.VIP, layer4Port, c.layer4)
+		more += fmt.Sprintf("[[frontend]]\nlisten = \"%v:%d\"\npool = \"echo\"\n", rig.VIP, layer4Port) + rig.Mode(c.layer4)
 	}
 	if q.has("groups") {
 		c.vips = append(c.vips, c.vip.Next())

@@ -237,6 +237,9 @@ func TestOneWriterByDefault(t *testing.T) {
 			s := rig.NewSite(t)
 			conf := rig.TranslationConf("", "", `backends = ["192.168.42.21:7000", "192.168.42.22:7000 backup", "192.168.42.23:7000 backup"]`)
 			s.Conf = strings.NewReplacer(`"nat"`, `"`+mode+`"`, `":7"`, `":7000"`).Replace(conf)
+			if mode == "forward" {
+				s.Conf = strings.Replace(s.Conf, rig.AllowAll, "", 1)
+			}
 			serve := func(host string) {
 				if mode == "forward" {
 					s.NetSysctl(host, "ipv4/conf/all/arp_ignore", "1")

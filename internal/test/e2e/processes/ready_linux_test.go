@@ -205,7 +205,7 @@ func TestReadyWaitsForTheTablesOfNAT(t *testing.T) {
 		m.start(conf)
 		m.Signal("lb1", syscall.SIGKILL)
 		_ = m.Ended("lb1") // by SIGKILL
-		m.start(strings.Replace(conf, "[[frontend]]\n", "[[frontend]]\nmode = \"nat\"\n", 1))
+		m.start(strings.Replace(conf, "[[frontend]]\n", "[[frontend]]\n"+rig.Mode("nat"), 1))
 		return m.request(rig.VIP, "web1")
 	})
 }

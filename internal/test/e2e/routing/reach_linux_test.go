@@ -29,12 +29,11 @@ advert_interval = "200ms"
 address = "192.168.42.42"
 [[frontend]]
 listen = ":80"
-mode = %q
-pool = "web"
+%spool = "web"
 [pool.web]
 backends = ["192.168.42.21:3000"]
 check = { tcp = true, timeout = "10s" }
-`, cluster, cmp.Or(mode, "http"))
+`, cluster, rig.Mode(cmp.Or(mode, "http")))
 }
 
 // startProbed starts a pair, and returns the active balancer when all ports are open.
@@ -86,10 +85,13 @@ pool = "both"
 [[frontend]]
 listen = ":7"
 mode = "nat"
+protocol = "both"
+allow = ["0.0.0.0/0", "::/0"]
 pool = "both"
 [[frontend]]
 listen = ":3000"
 mode = "forward"
+protocol = "both"
 pool = "both"
 [pool.both]
 backends = ["192.168.42.21:3000", "[fd42::15]:3000"]

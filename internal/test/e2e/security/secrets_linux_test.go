@@ -82,6 +82,7 @@ func TestThePageShowsWhatMayBeSecretOnlyWithTheToken(t *testing.T) {
 	p := rig.NewApplyPair(rig.NewSite(t))
 	p.Conf += `check = { command = ["/bin/sh", "-c", "echo private-check; exit 1"] }
 [control]
+status = ":1936"
 admin_token_file = "admin.token"
 [track.link]
 command = ["/bin/sh", "-c", "echo private-track; exit 1"]

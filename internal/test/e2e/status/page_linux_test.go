@@ -127,6 +127,7 @@ listen = ":80"
 pool = "web"
 [pool.web]
 [control]
+status = ":1936"
 admin_token_file = %q
 `
 

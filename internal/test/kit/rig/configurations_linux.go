@@ -90,12 +90,28 @@ drain_time = "4s"
 // AllowAgents is the line with which a pool that lists its servers also takes the site's agents, without keys.
 const AllowAgents = "allow = [\"192.168.42.0/24\"]\n"
 
+// AllowAll is the line with which a frontend admits every client.
+const AllowAll = "allow = ['0.0.0.0/0', '::/0']\n"
+
+// Mode returns the lines that give a frontend a mode, and open it as far as the mode allows.
+func Mode(mode string) string {
+	lines := fmt.Sprintf("mode = %q\n", mode)
+	switch mode {
+	case "nat":
+		return lines + "protocol = 'both'\n" + AllowAll
+	case "forward":
+		return lines + "protocol = 'both'\n"
+	}
+	return lines
+}
+
 // Layer4Conf forwards port 3000 of the VIP to the apps, which listen on the VIP themselves. More of [pool.whole] may
 // follow. In the status, this pool comes after web.
 const Layer4Conf = `
 [[frontend]]
 listen = ":3000"
 mode = "forward"
+protocol = "both"
 pool = "whole"
 [pool.whole]
 `
@@ -116,8 +132,11 @@ func SpreadConf() string {
 var ThreeBalancers = []string{"lb1", "lb2", "web3"}
 
 // TranslationConf translates port 7 of the VIPs to port 7000 of the backends. It takes more VIPs, more keys of the
-// frontend, and the keys of the pool.
+// frontend, and the keys of the pool. Without allow among the keys, the frontend has AllowAll.
 func TranslationConf(vips, frontend, pool string) string {
+	if !strings.Contains(frontend, "allow = ") {
+		frontend = AllowAll + frontend
+	}
 	return SlowAdverts(fmt.Sprintf(`
 [cluster]
 join = ["192.168.42.11", "192.168.42.12"]
@@ -127,6 +146,7 @@ address = "192.168.42.42"
 [[frontend]]
 listen = ":7"
 mode = "nat"
+protocol = "both"
 pool = "echo"
 %s
 [pool.echo]

@@ -54,6 +54,11 @@ func (b *Block) SetRequired(key, value string, from report.Position) {
 	b.Lines[len(b.Lines)-1].Required = true
 }
 
+// AllowAll writes that a frontend is open to every client on purpose.
+func (b *Block) AllowAll(from report.Position) {
+	b.SetRequired("allow", QuoteList([]string{"0.0.0.0/0", "::/0"}), from)
+}
+
 // Append adds a value to a list, unless the list contains it already.
 func (b *Block) Append(key, value string, from report.Position) {
 	l := b.List(key, from)

@@ -15,6 +15,7 @@ type Draft struct {
 	Files  []string // names of the sources and their included files
 
 	tables map[string]*Block // the first that was added with each head
+	exempt int               // rules that declareGaps has named
 }
 
 // New returns an empty draft.

@@ -29,8 +29,12 @@ func (d *Draft) Repair(hasSections bool) (string, error) {
 		if !errors.As(err, &errs) || len(errs) == 0 {
 			return "", err
 		}
+		losses := slices.DeleteFunc(slices.Clone(errs), func(e *config.Error) bool { return e.Gap != config.NoGap })
+		if len(losses) == 0 { // only now, since a removal may close a gap
+			d.declareGaps(errs, at)
+		}
 		done := map[*Block]bool{}
-		for _, e := range errs { // each round is a whole check, so handle as many errors as possible
+		for _, e := range losses { // each round is a whole check, so handle as many errors as possible
 			o := at[e.Line]
 			if o.block != nil && done[o.block] {
 				continue // its lines have moved

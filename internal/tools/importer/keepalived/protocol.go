@@ -10,7 +10,7 @@ import (
 // bypasses says, for each of the kernel's modes, which rules of the host's firewall no longer apply. IPVS took a packet
 // only after the input chain had accepted it.
 var bypasses = map[string]string{
-	"nat":     "its packets pass this host's forward chain, and no longer the input chain: move the rules that limit its clients there, or into allow of the frontend",
+	"nat":     "its packets pass this host's forward chain, and no longer the input chain: move the rules that limit its clients there, or narrow allow of the frontend",
 	"forward": "its packets bypass this host's firewall, also the input chain: move the rules that limit its clients to the servers or the router",
 }
 
@@ -22,8 +22,12 @@ func (k *keepalivedImport) confineKernelService(vs *statement, all []*statement,
 		same, theirs, ok := service(other)
 		return ok && other.words[0] == "virtual_server" && other.child("real_server") != nil && same == at && theirs != protocol
 	}
-	if !slices.ContainsFunc(all, opensOther) {
-		frontend.SetRequired("protocol", draft.Quote(protocol), vs.Position)
+	if slices.ContainsFunc(all, opensOther) {
+		protocol = "both"
+	}
+	frontend.SetRequired("protocol", draft.Quote(protocol), vs.Position)
+	if mode == "nat" {
+		frontend.AllowAll(vs.Position) // keepalived.conf names no clients
 	}
 	k.bypassing[vs.Key()] = bypasses[mode]
 }

@@ -121,7 +121,7 @@ func (k *keepalivedImport) virtualServer(s *statement, all []*statement) {
 	if mode == "nat" {
 		f.SetRequired("nat_source", draft.Quote("client"), s.Position)
 	}
-	if protocol == "udp" || mode != "" && !f.Has("protocol") {
+	if protocol == "udp" || f.Value("protocol") == draft.Quote("both") {
 		f.Set("idle_timeout", draft.Quote("5m"), s.Position) // as IPVS remembers datagrams
 	}
 	pool := k.Table(draft.PoolHead(name), s.Position)
