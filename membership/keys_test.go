@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -157,6 +158,31 @@ func TestWithoutEncryptionThereAreNoKeys(t *testing.T) {
 		}
 		if _, _, err := lb1.AddKey(t.Context(), newKey); err == nil {
 			t.Error("a key was added")
+		}
+	})
+}
+
+func TestAKeyOutlivesARestartIfItCameAfterTheKeyFileHadChanged(t *testing.T) {
+	ring, thirdKey := filepath.Join(t.TempDir(), "ring"), bytes.Repeat([]byte("t"), 32)
+	inWorld(t, func(t *testing.T, w *world) {
+		// The member has started with the old key, and its file now has the new one.
+		lb1 := w.start("lb1", 11, bothSeeds, func(cfg *membership.Config) {
+			keyed(t, ring, oldKey)(cfg)
+			cfg.NextKeys = func() [][]byte { return [][]byte{newKey} }
+		})
+		for _, key := range [][]byte{newKey, thirdKey} {
+			added, _, err := lb1.AddKey(t.Context(), key)
+			if err == nil {
+				_, err = lb1.UseKey(t.Context(), added)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		want := lb1.OwnKeys().Keys
+		lb1.crash()
+		if got := w.start("lb1", 11, bothSeeds, keyed(t, ring, newKey)).OwnKeys().Keys; !slices.Equal(got, want) {
+			t.Errorf("after a restart the member holds %v, want %v", got, want)
 		}
 	})
 }
