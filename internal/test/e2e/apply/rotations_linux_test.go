@@ -11,6 +11,7 @@ import (
 )
 
 func TestAnAgentIsRestartedDuringItsSecondRotationOfTheGossipKey(t *testing.T) {
+	rig.Tagged(t, rig.Short)
 	s := rig.NewSite(t)
 	s.Conf = rig.PairConf(fmt.Sprintf("gossip_key_file = %q", s.KeyFile("gossip.key", rig.Key('m'))))
 	file, ring := s.KeyFile("gossip.key", rig.Key('m')), filepath.Join(t.TempDir(), "ring")
