@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/config/settings"
 )
 
 // Docker is the engine whose containers an agent announces.
@@ -100,7 +102,9 @@ func ParseLabels(labels map[string]string) (*Labelled, error) {
 	}
 	var raw rawLabels
 	c.fill(&raw, root, "")
-	c.name(raw.Pool, "the pool's name")
+	if isOfService := strings.HasSuffix(raw.Pool.V, settings.LabelSuffix); !isOfService {
+		c.name(raw.Pool, "the pool's name")
+	}
 	if raw.Name.Set {
 		c.memberName(raw.Name, nil)
 	}

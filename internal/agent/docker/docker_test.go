@@ -70,13 +70,17 @@ func TestTraefiksLabelsMeanTheSame(t *testing.T) {
 		labels map[string]string
 		want   string
 	}{
-		{"the shortest", map[string]string{"traefik.http.routers.whoami.rule": "Host(`whoami.localhost`)"}, "pool=whoami port=80"},
+		{"the shortest", map[string]string{"traefik.http.routers.whoami.rule": "Host(`whoami.localhost`)"}, "pool=c@docker port=80"},
+		{"a service is called like a pool", map[string]string{
+			"traefik.http.services.web.loadbalancer.server.port": "3000", "tandem.weight": "7",
+		}, "pool=web@docker port=3000 weight=7"},
+		{"a router is called like a pool", map[string]string{"traefik.http.routers.web.rule": "Host(`a`)"}, "pool=c@docker port=80"},
 		{"switched off", map[string]string{"traefik.enable": "False", "traefik.http.routers.whoami.rule": "Host(`whoami.localhost`)"}, ""},
 		{"switched on alone", map[string]string{"traefik.enable": "true"}, ""},
 		{"a service with a port and a check", map[string]string{
 			"traefik.enable": "true", "traefik.http.routers.Web.rule": "Host(`a`)", "traefik.http.routers.Web.service": "Shop",
 			"traefik.http.services.Shop.loadBalancer.server.port": "3000", "traefik.http.services.Shop.loadbalancer.healthcheck.path": "/healthz",
-		}, "check.http=/healthz pool=Shop port=3000"},
+		}, "check.http=/healthz pool=Shop@docker port=3000"},
 		{"ours count first", map[string]string{
 			"tandem.pool": "web", "Tandem.Check": "tcp", "traefik.http.services.shop.loadbalancer.server.port": "3000",
 			"traefik.http.services.shop.loadbalancer.healthcheck.path": "/healthz",
@@ -84,11 +88,11 @@ func TestTraefiksLabelsMeanTheSame(t *testing.T) {
 		{"two services", map[string]string{
 			"traefik.http.routers.a.service": "console", "traefik.http.routers.b.service": "s3", "tandem.weight": "7",
 			"traefik.http.services.s3.loadbalancer.server.port": "9000", "traefik.http.services.console.loadbalancer.server.port": "9001",
-		}, "pool=console port=9001 weight=7; pool=s3 port=9000 weight=7"},
+		}, "pool=console@docker port=9001 weight=7; pool=s3@docker port=9000 weight=7"},
 		{"ours are about one of them", map[string]string{
 			"tandem.pool": "web", "tandem.port": "9000",
 			"traefik.http.services.s3.loadbalancer.server.port": "9000", "traefik.http.services.console.loadbalancer.server.port": "9001",
-		}, "pool=console port=9001; pool=web port=9000"},
+		}, "pool=console@docker port=9001; pool=web port=9000"},
 	} {
 		c := Container{Name: "c", Labels: tc.labels, Exposed: []uint16{80, 443}}
 		var got []string

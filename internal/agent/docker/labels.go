@@ -1,7 +1,6 @@
 package docker
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -42,6 +41,7 @@ func Traefik(c Container, static *traefik.Static) *traefik.Definition {
 
 // Apps returns the apps that a container's labels ask for: one for each of Traefik's services. Tandem's own labels take
 // precedence. Of several services they are about the one on tandem.port, or without that label about the first.
+// Only tandem.pool leads into a pool of the configuration, where requests pass none of the container's middlewares.
 func Apps(c Container, d *traefik.Definition) (apps []App) {
 	own := map[string]string{}
 	for label, value := range c.Labels {
@@ -60,11 +60,7 @@ func Apps(c Container, d *traefik.Definition) (apps []App) {
 		if i != mine {
 			maps.DeleteFunc(labels, func(label, _ string) bool { return !slices.Contains(shared, label) })
 		}
-		pool := cmp.Or(d.Pool(s), c.Labels["com.docker.compose.service"], c.Name)
-		if len(pool) > maxPoolName || strings.Trim(pool, "_-.") != pool { // no pool of the configuration has such a name
-			pool = traefik.Normalize(pool[:min(len(pool), maxPoolName)])
-		}
-		translated := map[string]string{"tandem.pool": pool, "tandem.port": s.Port}
+		translated := map[string]string{"tandem.pool": s.Pool(), "tandem.port": s.Port}
 		if s.Port == "" && len(c.Exposed) > 0 {
 			translated["tandem.port"] = strconv.Itoa(int(c.Exposed[0])) // like Traefik
 		}
@@ -88,8 +84,6 @@ func Apps(c Container, d *traefik.Definition) (apps []App) {
 
 // shared are Tandem's labels that are about the whole container.
 var shared = []string{"tandem.name", "tandem.tags", "tandem.network", "tandem.weight", "tandem.addr"}
-
-const maxPoolName = 63
 
 // Port returns the port in the container.
 func (a App) Port(c Container) (string, error) {

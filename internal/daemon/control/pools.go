@@ -112,7 +112,7 @@ func candidates(static []settings.Members, members []membership.Member) (all []c
 			var reason string
 			var kind refusalKind
 			if i < 0 {
-				reason, kind = noPool(static), unknownPool
+				reason, kind = noPool(app.Pool, static), unknownPool
 			} else {
 				reason, kind = refusalReason(static[i], m, app.Addr.Addr())
 			}
@@ -143,8 +143,11 @@ func weightIn(pool *settings.Members, app membership.App) int {
 	return cmp.Or(pool.DefaultWeight, app.Weight)
 }
 
-// noPool lists the existing pools, since a name was mistyped or a table is missing.
-func noPool(static []settings.Members) string {
+// noPool says why there is no pool with that name. It lists the existing ones, since a name may be mistyped.
+func noPool(name string, static []settings.Members) string {
+	if strings.HasSuffix(name, settings.LabelSuffix) {
+		return "Traefik's labels give it no route; a frontend needs label_hosts, or the container the label tandem.pool"
+	}
 	var names []string
 	for _, s := range static[:min(len(static), 5)] {
 		if !strings.HasPrefix(s.Name, "@") {

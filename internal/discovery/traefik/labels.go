@@ -254,20 +254,11 @@ func (d *Definition) UsesMiddlewares() bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(d.routers)), func(r *router) bool { return len(r.middlewares) > 0 })
 }
 
-// Pool returns the pool of the configuration that a service's app asks for. For a default service that is the service
-// that the first router names, or else the router's name; it is empty without a router.
-func (d *Definition) Pool(s Service) string {
-	if !s.Default {
-		return s.Name
-	}
-	for name, r := range sorted(d.routers) {
-		if isName(r.service) && r.service != s.Name {
-			return r.service
-		}
-		return name
-	}
-	return ""
-}
+// maxAnnounced bounds the part of a service's name that is announced, since all apps of a member share 512 bytes.
+const maxAnnounced = 56
+
+// Pool returns the pool that the service's app asks for. No pool of the configuration can have that name.
+func (s Service) Pool() string { return s.Name[:min(len(s.Name), maxAnnounced)] + provider }
 
 func (d *Definition) service(name string, o *options) *service {
 	const lb = "loadbalancer."
