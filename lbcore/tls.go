@@ -52,8 +52,8 @@ type TLSConfig struct {
 	ClientCAs   *x509.CertPool
 	ClientCAsID string
 	// CheckClient, if it is set, is called with a client's verified certificate chain. It returns an error to refuse
-	// the chain, for example a revoked one. It must not block. Change ClientCAsID whenever CheckClient would decide
-	// differently.
+	// the chain, for example a revoked one. It is called at each handshake, also a resumed one, and must not block.
+	// Change ClientCAsID to have the clients of open connections checked again.
 	CheckClient func(chain []*x509.Certificate) error `json:"-"`
 	// ClientCertHosts restricts ClientCerts to these hosts, which are written as in route.Rule.Hosts; empty:
 	// ClientCerts holds for all hosts. Only clients that send one of these hosts as their server name are asked for a

@@ -353,16 +353,19 @@ func strayList(issuer string) string {
 
 // revocationLists returns the readable ones as PEM.
 func (f *files) revocationLists(t text, blocks []*pem.Block) (out []byte) {
-	var ends []Expiry
+	var lists []*certchain.CRL
 	for _, b := range blocks {
 		l, err := certchain.ParseCRL(b.Bytes)
 		if err != nil {
 			f.warnDamaged(t, fmt.Sprintf("%s: a revocation list is damaged, so the certificates on it are accepted", t.V), "see: openssl crl -noout -text -in "+t.V)
 			continue
 		}
-		out = append(out, pem.EncodeToMemory(b)...)
+		out, lists = append(out, pem.EncodeToMemory(b)...), append(lists, l)
+	}
+	var ends []Expiry
+	for _, l := range certchain.Latest(lists) {
 		if !l.NextUpdate.IsZero() {
-			ends = append(ends, Expiry{RevocationList, t.V, certchain.Name(l.Issuer), l.ThisUpdate, l.NextUpdate, false})
+			ends = append(ends, Expiry{RevocationList, t.V, certchain.Name(l.Issuer), l.ThisUpdate, l.NextUpdate, true})
 		}
 	}
 	f.watch(t.At, ends...)

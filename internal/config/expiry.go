@@ -50,7 +50,7 @@ func (f *files) watch(at position, all ...Expiry) {
 	case FrontendCertificate, StatusCertificate:
 		what, effect, remedy = "the certificate in "+e.File, "clients will refuse it", "renew it; it is served all the same"
 	case RevocationList:
-		effect = "it still counts, but may lack later revocations"
+		effect = "all clients of that authority are refused"
 	default:
 	}
 	switch now := time.Now(); {

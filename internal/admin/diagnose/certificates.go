@@ -83,6 +83,9 @@ func (f *finder) loadRenewal(node, refusal string) string {
 	}
 }
 
+// revocationList is a kind of [status.Expiry].
+const revocationList = "revocation list"
+
 // fileFindings returns those of one balancer. Their edit is empty if the file only has to be loaded.
 func fileFindings(s *status.Status) (all []fileFinding) {
 	var renewed []string
@@ -112,6 +115,9 @@ func fileFindings(s *status.Status) (all []fileFinding) {
 		default:
 			one.predicate = "expires in " + plural.Count(int(left.Hours()/24), "day")
 		}
+		if e.Kind == revocationList && e.Vital && e.NotAfter.After(s.At) {
+			one.predicate += ": all clients of that authority will then be refused"
+		}
 		all = append(all, one)
 	}
 	for _, c := range s.Certificates {
@@ -129,7 +135,10 @@ func fileFindings(s *status.Status) (all []fileFinding) {
 	}
 	for _, e := range s.Expiries {
 		effect := ""
-		if e.Vital {
+		switch {
+		case e.Vital && e.Kind == revocationList:
+			effect = ": all clients of that authority are refused"
+		case e.Vital:
 			effect = ": handshakes that need it fail"
 		}
 		expires(fmt.Sprintf("%s %q in %s", e.Kind, e.Name, e.File), effect, e)

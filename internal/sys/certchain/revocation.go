@@ -134,8 +134,24 @@ func (l *CRL) revokes(c *x509.Certificate, authorities Chain) bool {
 	return l.isFrom(c.Issuer, c.AuthorityKeyId) || c.SerialNumber.BitLen() > countedSerialBits && !l.matches(authorities)
 }
 
+// Latest returns the list of each authority that is valid for the longest time. A file may still hold older ones.
+func Latest(lists []*CRL) (latest []*CRL) {
+	for _, l := range lists {
+		switch i := slices.IndexFunc(latest, func(o *CRL) bool { return o.isFrom(l.Issuer, l.keyID) }); {
+		case i < 0:
+			latest = append(latest, l)
+		case l.NextUpdate.IsZero() || latest[i].expired(l.NextUpdate):
+			latest[i] = l
+		}
+	}
+	return latest
+}
+
+func (l *CRL) expired(now time.Time) bool { return !l.NextUpdate.IsZero() && now.After(l.NextUpdate) }
+
 // Revocations returns a check that refuses a verified chain if a revocation list in a PEM text names one of its
-// certificates, however old that list is. The check is nil if the text has no list.
+// certificates. It also refuses the chain once the latest list of one of its issuers has expired, since any of that
+// issuer's certificates may have been revoked since. The check is nil if the text has no list.
 func Revocations(text []byte) (check func(chain []*x509.Certificate) error, _ error) {
 	var lists []*CRL
 	for der := range blocks(text, CRLBlock) {
@@ -148,6 +164,7 @@ func Revocations(text []byte) (check func(chain []*x509.Certificate) error, _ er
 	if lists == nil {
 		return nil, nil
 	}
+	latest := Latest(lists)
 	authorities, above := Parse(text), map[string]Chain{} // a chain may end at an intermediate of the text
 	for _, a := range authorities {
 		above[string(a.Raw)] = append(Chain{a}, authorities...).Intermediates()
@@ -156,6 +173,11 @@ func Revocations(text []byte) (check func(chain []*x509.Certificate) error, _ er
 		for _, c := range slices.Concat(Chain(chain), above[string(chain[len(chain)-1].Raw)]) {
 			if slices.ContainsFunc(lists, func(l *CRL) bool { return l.revokes(c, authorities) }) {
 				return fmt.Errorf("the certificate of %s, serial %s, is revoked", Name(c.Subject), serialOf(c))
+			}
+			for _, l := range latest {
+				if l.expired(time.Now()) && !selfIssued(c) && l.isFrom(c.Issuer, c.AuthorityKeyId) {
+					return fmt.Errorf("the revocation list of %s has expired", Name(l.Issuer))
+				}
 			}
 		}
 		return nil

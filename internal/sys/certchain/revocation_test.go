@@ -59,6 +59,32 @@ func TestRevokedCertificatesDoNotVerify(t *testing.T) {
 	}
 }
 
+func TestAnExpiredListRefusesTheClientsOfItsAuthority(t *testing.T) {
+	root, other := ct.Issue(nil, "Root", ct.CA), ct.Issue(nil, "Other", ct.CA)
+	staff := ct.Issue(root, "Staff", ct.CA)
+	ann := Chain{ct.Issue(staff, "ann").Certificate, staff.Certificate, root.Certificate}
+	old, fresh := staff.Revoke(-ct.Day), staff.Revoke(ct.Day)
+	for name, c := range map[string]struct {
+		lists   string
+		refused bool
+	}{
+		"of the issuer":               {old, true},
+		"of the root":                 {root.Revoke(-ct.Day) + fresh, true},
+		"of another authority":        {other.Revoke(-ct.Day), false},
+		"of another key with the name": {ct.Issue(root, "Staff", ct.CA).Revoke(-ct.Day) + fresh, false},
+		"before a fresh one":          {old + fresh, false},
+		"after a fresh one":           {fresh + old, false},
+	} {
+		check, err := Revocations([]byte(ct.PEM(root, other) + c.lists))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := check(ann); (err != nil) != c.refused || c.refused && !strings.Contains(err.Error(), "has expired") {
+			t.Errorf("an expired list %s: %v", name, err)
+		}
+	}
+}
+
 func TestASerialIsWrittenAsOpenSSLDoes(t *testing.T) {
 	root := ct.Issue(nil, "Root", ct.CA)
 	bob := ct.Issue(root, "bob", func(c *ct.Cert) { c.SerialNumber = big.NewInt(0x8c6) })
