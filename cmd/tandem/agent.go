@@ -91,8 +91,8 @@ differ. To run more processes or redirect their output, use --config.`,
 	f.StringVar(&flags.Gossip, "gossip", "", "address:port of gossip (default all addresses, 7946 or a free port)")
 	f.StringVar(&flags.Advertise, "advertise", "", "address that the others use for this member (default: detected)")
 	f.StringVar(&flags.GossipKeyFile, "gossip-key-file", "", "file with the key that encrypts gossip")
-	f.StringVar(&flags.Keyring, "keyring", "", "file that stores rotated gossip keys (default in $STATE_DIRECTORY, if set)")
-	f.StringVar(&flags.Snapshot, "snapshot", "", "file that stores known VIPs and members (default in $STATE_DIRECTORY, if set)")
+	f.StringVar(&flags.Keyring, "keyring", "", "file that stores rotated gossip keys (default in $STATE_DIRECTORY or /var/lib/tandem-agent)")
+	f.StringVar(&flags.Snapshot, "snapshot", "", "file that stores known VIPs and members (default in $STATE_DIRECTORY or /var/lib/tandem-agent)")
 	f.StringVar(&flags.Socket, "socket", "", "unix socket on which the app can change its weight, and drain (default none)")
 	f.StringVar(&flags.DrainTime, "drain-time", "", "how long to wait for open requests before stopping the app (default 20s)")
 	f.StringVar(&flags.StopTimeout, "stop-timeout", "", "time between SIGTERM and SIGKILL for the app (default 10s)")
@@ -130,7 +130,7 @@ func runAgent(cfg agent.Config) error {
 	notify := systemdNotifier(cfg.Log)
 	cfg.Started = func() { notify(sdnotify.Ready) }
 	cfg.ShowStatus = func(status string) { notify(sdnotify.Statusf("%s", status)) }
-	cfg.StateDir, _, _ = strings.Cut(os.Getenv("STATE_DIRECTORY"), ":") // systemd's list of the unit's directories
+	cfg.StateDir = agent.FindStateDir(agent.DefaultStateDir, cfg.Log)
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	if err := startWitness(ctx, cfg.Witness, cfg.Log); err != nil {

@@ -31,7 +31,7 @@ offline ones. Keep the line that starts with "balancer". After the last step, ru
 'tandem apply', or 'tandem reload' on every balancer. Tandem refuses any step that would cut
 off a running member.
 
-Balancers with state_dir and agents with --keyring remember the new keys after a restart.
+Balancers and agents with a state directory remember the new keys after a restart.
 Other members (KEPT is "no" in 'tandem keys list') read their key file again. A key file that
 has changed since the last of these steps takes precedence.`,
 		Example: "  tandem keys list\n  tandem keys add new.key",

@@ -76,7 +76,7 @@ func clusterFlags(flags *config.Flags) *pflag.FlagSet {
 	f.StringVar(&flags.BalancerKeyFile, "balancer-key-file", "", "file with the key that signs messages between balancers")
 	f.StringVar(&flags.AdvertPort, "advert-port", "", "UDP port of adverts (default 7947)")
 	f.StringVar(&flags.AdvertInterval, "advert-interval", "", "time between adverts, 5ms to 10s (default 20ms)")
-	f.StringVar(&flags.StateDir, "state", "", "state directory for members, gossip keys and the timeline (default systemd's StateDirectory, if any)")
+	f.StringVar(&flags.StateDir, "state", "", "state directory for members, gossip keys and the timeline (default $STATE_DIRECTORY or /var/lib/tandem)")
 	f.StringVar(&flags.Status, "status", "", `address:port of the status page and metrics, or "off" (default all addresses, 1936)`)
 	return f
 }

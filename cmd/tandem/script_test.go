@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -37,6 +38,8 @@ func TestMain(m *testing.M) {
 	flag.Set("test.parallel", "8")
 	// A starved machine must not cut the completions short.
 	completeTime = testenv.Patience
+	// An agent must store nothing on this machine.
+	os.Setenv("STATE_DIRECTORY", "")
 	testscript.Main(m, map[string]func(){"tandem": main})
 }
 

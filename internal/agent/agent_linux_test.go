@@ -89,8 +89,9 @@ var proofKey = config.ProofKey(make([]byte, 32))
 type fixture struct {
 	t        *testing.T
 	balancer *membership.Cluster
-	requests atomic.Int64 // running requests, as reported by the balancer
-	asked    atomic.Int64 // questions about running requests
+	requests atomic.Int64           // running requests, as reported by the balancer
+	asked    atomic.Int64           // questions about running requests
+	refusal  atomic.Pointer[string] // why the balancer refuses the app
 	port     uint16
 	dir      string
 	signals  chan os.Signal
@@ -193,9 +194,19 @@ func startWith(t *testing.T, keys [][]byte, how string, change func(*fixture, *a
 	return f
 }
 
-// answer answers the agent's questions about running requests.
-func (f *fixture) answer(_ membership.Member, question []byte) ([]byte, error) {
-	if q, err := protocol.ParseQuestion(question); err != nil || q.InFlight == nil {
+func TestAnAgentSaysWhyTheBalancersRefuseItsApp(t *testing.T) {
+	t.Parallel()
+	f := start(t, "plain", func(f *fixture, _ *agent.Config) { f.refusal.Store(new("The pool lists its servers.")) })
+	f.await("the log says why", func() bool { return strings.Contains(f.out.String(), "The pool lists its servers.") })
+}
+
+// answer answers the agent's questions about its apps.
+func (f *fixture) answer(from membership.Member, question []byte) ([]byte, error) {
+	q, err := protocol.ParseQuestion(question)
+	if why := f.refusal.Load(); why != nil && q.Admission != nil {
+		return protocol.Encode(protocol.Admission{Refused: map[string]string{from.Name: *why}})
+	}
+	if err != nil || q.InFlight == nil {
 		return nil, fmt.Errorf("not a question about requests: %q, %w", question, err)
 	}
 	f.asked.Add(1)

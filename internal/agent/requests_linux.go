@@ -99,7 +99,7 @@ func (a *agent) status(ctx context.Context) (Status, error) {
 		}
 		s.Stage = [...]string{"serving", "draining", "stopping", "leaving"}[a.stage]
 		for _, o := range a.apps {
-			s.Apps = append(s.Apps, AppStatus{a.appID(o), o.Pool, o.Port, o.health.healthy, o.announcedWeight(), o.drain})
+			s.Apps = append(s.Apps, AppStatus{a.appID(o), o.Pool, o.Port, o.health.healthy, o.announcedWeight(), o.drain, o.refused})
 		}
 		for i, o := range a.plan.procs {
 			p := ProcessStatus{Name: o.Name, Phase: [...]string{"waiting", "running", "pausing", "over"}[o.phase], Ready: o.ready, Restarts: o.streak, Code: o.code}

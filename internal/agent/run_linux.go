@@ -16,6 +16,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/agent/lines"
 	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/sys/chans"
 	"github.com/tandem-lb/tandem/internal/sys/program"
 	"github.com/tandem-lb/tandem/lbcore/check"
 	"github.com/tandem-lb/tandem/membership"
@@ -106,6 +107,7 @@ func newAgent(cfg Config) *agent {
 		output:   &output{prefixed: cfg.prefixed(), maxLine: cfg.Agent.Log.MaxLine, ring: lines.NewRing(cfg.Agent.Log.Keep)},
 		results:  make(chan checkResult), exits: make(chan *process, len(cfg.Processes)), readied: make(chan *process),
 		calls: make(chan func()), drained: make(chan drainStatus), loopDone: make(chan struct{}), opened: make(chan struct{}),
+		reannounced: make(chan struct{}, 1),
 	}
 	rand.Read(a.challenges.Secret[:]) // never fails
 	for i, c := range cfg.Apps {
@@ -148,6 +150,9 @@ func (a *agent) run(ctx context.Context, signals <-chan os.Signal, socket net.Li
 		wg.Go(func() { app.checker.loop(background, a.results) })
 	}
 	wg.Go(func() { a.announcer.loop(background) })
+	if len(a.apps) > 0 {
+		wg.Go(func() { a.watchAdmission(background) })
+	}
 	wg.Go(func() { a.reaper.loop(background) })
 	if len(a.cfg.VIPs) > 0 {
 		wg.Go(func() { holdVIPs(background, a.cfg.VIPs, a.cfg.Log) })
@@ -189,6 +194,7 @@ type app struct {
 	ending     bool   // it is stopped as soon as no request is under way
 	reason     reason // why it is not announced
 	listens    bool   // its last check was not refused
+	refused    string // why its pool does not take it, as a balancer has said
 	portWarned bool   // the log already says that another process has its port
 }
 
@@ -207,23 +213,24 @@ const (
 
 // agent is the state of a run. The fields after calls belong to one goroutine, loop.
 type agent struct {
-	cfg        Config
-	cluster    *membership.Cluster
-	announcer  *announcer
-	output     *output
-	runID      string              // identifies this run, so that a reader of the log notices a restart
-	challenges protocol.Challenges // a balancer must sign one before it gets the log
-	opened     chan struct{}       // closed when cluster is set
-	background context.Context
-	running    sync.WaitGroup // runs of processes that have not ended, or whose output has not
-	helpers    sync.WaitGroup // goroutines that end with background or over
-	reaper     reaper
-	results    chan checkResult
-	exits      chan *process // has room for one run of each process
-	readied    chan *process
-	drained    chan drainStatus
-	loopDone   chan struct{} // closed when calls is no longer read
-	calls      chan func()   // functions for loop to call
+	cfg         Config
+	cluster     *membership.Cluster
+	announcer   *announcer
+	output      *output
+	runID       string              // identifies this run, so that a reader of the log notices a restart
+	challenges  protocol.Challenges // a balancer must sign one before it gets the log
+	opened      chan struct{}       // closed when cluster is set
+	background  context.Context
+	running     sync.WaitGroup // runs of processes that have not ended, or whose output has not
+	helpers     sync.WaitGroup // goroutines that end with background or over
+	reaper      reaper
+	results     chan checkResult
+	exits       chan *process // has room for one run of each process
+	readied     chan *process
+	drained     chan drainStatus
+	reannounced chan struct{} // the announcement has changed
+	loopDone    chan struct{} // closed when calls is no longer read
+	calls       chan func()   // functions for loop to call
 
 	stage         stage
 	drainBy       time.Time
@@ -642,6 +649,7 @@ func (a *agent) announce() {
 	if m := a.meta(false); !m.Equal(a.announcedMeta) {
 		a.announcedMeta = m
 		a.announcer.set(m)
+		chans.Wake(a.reannounced)
 	}
 }
 

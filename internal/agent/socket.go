@@ -42,6 +42,7 @@ type AppStatus struct {
 	Well    bool   `json:"well"` // its check succeeds, and it is announced
 	Weight  int    `json:"weight"`
 	Drain   bool   `json:"drain"`
+	Refused string `json:"refused,omitempty"` // why its pool does not take it
 }
 
 // ProcessStatus is the status of one process.

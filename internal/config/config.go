@@ -172,7 +172,7 @@ type AccessLog struct {
 type Control struct {
 	Socket      string // unix socket of the admin API; an absolute path
 	SocketGroup string // group whose members may use it, besides root; empty: none
-	StateDir    string // directory for members, gossip keys and timeline; an absolute path; empty: $STATE_DIRECTORY, or none
+	StateDir    string // directory for members, gossip keys and timeline; an absolute path; empty: the keeper chooses
 
 	Status      netip.AddrPort        // address of the status page and metrics; an invalid Addr means all addresses; zero: off
 	StatusAllow []netip.Prefix        // networks whose clients may see them; never empty

@@ -18,7 +18,7 @@
 // A lab is a switch and hosts. The switch has one bridge per segment, in a network namespace of its own, so that labs never
 // meet. A host has its own network, pid, mount, uts and ipc namespaces, and so its own addresses, /proc, /run and hostname.
 // Everything else, such as other files, /sys and the clock, is that of the system. (A host does not see the system's /run, so a
-// TMPDIR there does not work.)
+// TMPDIR there does not work.) STATE_DIRECTORY is set and empty unless a command has it, so that a service stores nothing in /var/lib.
 //
 //	func main() {
 //		lab.Init()                                  // first: this binary is also the lab's helpers

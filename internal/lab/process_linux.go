@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -100,6 +101,9 @@ func (m *machine) forget(p *Process) {
 	delete(m.running, p.id)
 }
 
+// noState tells a service that it has no state directory. Otherwise all hosts would share one in the system's /var/lib.
+const noState = "STATE_DIRECTORY="
+
 // requestOf returns the request to start c, with defaults filled in.
 func requestOf(id int, c Command) *start {
 	if c.Path == "" {
@@ -107,6 +111,9 @@ func requestOf(id int, c Command) *start {
 	}
 	if c.Env == nil {
 		c.Env = os.Environ()
+	}
+	if !slices.ContainsFunc(c.Env, func(v string) bool { return strings.HasPrefix(v, noState) }) {
+		c.Env = append(slices.Clip(c.Env), noState)
 	}
 	name := path.Base(c.Path)
 	if c.Path == "/proc/self/exe" {

@@ -48,7 +48,7 @@ func (f *finder) nodes() {
 			f.addOn(v.Node, "state-damaged", false, "nothing, if it lost power; otherwise check the disk of state_dir", "%s found %s of its stored timeline cut or damaged.", v.Node, plural.Count(n, "line"))
 		}
 		if s.StateError != "" {
-			do := "see to the disk and to state_dir, then restart " + v.Node + " " + onceSafe
+			do := "see to the disk, or set state_dir to a directory of its own that it can write; then restart " + v.Node + " " + onceSafe
 			if s.StateRetried {
 				do = "make sure that the disk of state_dir has room and can be written; " + v.Node + " keeps trying"
 			}

@@ -33,6 +33,8 @@ type Question struct {
 	Restart  *RestartQuestion  `json:"restart,omitempty"`
 	Visit    *VisitQuestion    `json:"visit,omitempty"`
 	Labels   *LabelsQuestion   `json:"labels,omitempty"`
+
+	Admission *AdmissionQuestion `json:"admission,omitempty"`
 }
 
 // Kind names the field of a Question that is set.
@@ -45,12 +47,15 @@ const (
 	KindRestart  Kind = "restart"
 	KindVisit    Kind = "visit"
 	KindLabels   Kind = "labels"
+
+	KindAdmission Kind = "admission"
 )
 
 // Kind returns the kind of q, or "" unless exactly one field is set.
 func (q Question) Kind() (kind Kind) {
 	for k, set := range map[Kind]bool{
 		KindInFlight: q.InFlight != nil, KindLog: q.Log != nil, KindRestart: q.Restart != nil, KindVisit: q.Visit != nil, KindLabels: q.Labels != nil,
+		KindAdmission: q.Admission != nil,
 	} {
 		switch {
 		case set && kind != "":
@@ -86,6 +91,14 @@ type InFlight struct {
 	// confirmed that the apps drain.
 	Accepting bool `json:"accepting"`
 	Requests  int  `json:"requests"` // still running, upgraded connections included
+}
+
+// AdmissionQuestion asks a balancer which apps of the asking agent it keeps out of their pools.
+type AdmissionQuestion struct{}
+
+// Admission is the answer to an AdmissionQuestion.
+type Admission struct {
+	Refused map[string]string `json:"refused,omitempty"` // why, as a sentence, by the app's name on the balancers
 }
 
 // LogQuestion asks an agent for output lines of its processes.

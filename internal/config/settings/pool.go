@@ -62,7 +62,7 @@ func (p *Pool) Affinity() bool { return p.Sticky != nil || p.Policy == "hash" ||
 type Members struct {
 	Name     string          `json:"name"` // of the pool
 	Backends []StaticBackend `json:"backends,omitempty"`
-	Allow    []netip.Prefix  `json:"allow,omitempty" toml:"allow" max:"100"` // networks from which agents may join; none: any
+	Allow    []netip.Prefix  `json:"allow,omitempty" toml:"allow" max:"100"` // networks from which agents may join
 
 	AllowTags  [][2]string    `json:"allow_tags,omitempty"`                           // keys and values; an agent must have all
 	BackupTags [][2]string    `json:"backup_tags,omitempty"`                          // apps of agents with all of these are backups; none: no app is

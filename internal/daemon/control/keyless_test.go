@@ -36,7 +36,7 @@ func TestWithoutKeysAnAppNeedsASubnetOrAllow(t *testing.T) {
 				Name: "web", Addr: netip.MustParseAddr(c.agent), State: membership.StateAlive,
 				Meta: membership.Meta{Role: membership.RoleAgent, Apps: []membership.App{app}},
 			}}
-			sifted, refused := k.siftApps(pools, members)
+			sifted, refused := siftApps(pools, members, &k)
 			switch left := sifted[0].Meta.Apps[0]; {
 			case members[0].Meta.Apps[0] != app:
 				t.Errorf("%+v: the member was changed", c)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/control/labels"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
@@ -51,6 +52,8 @@ type poolState struct {
 	names    []string         // hosts in labels that need certificates
 	complete bool             // listed was computed after every seed had been tried
 	informed bool             // each seed has been tried, and the agents that they know have been asked for labels
+
+	admissions map[string]protocol.Admission // by member; only of those with a refused app
 }
 
 // configure sets the pools of the start.
@@ -107,7 +110,7 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 	}
 	s.inherit(lists, views, seen.members)
 	unlisted := withoutUnwanted(outside(s.lastAddrs.complete(seen.members), refused, lists), refused, s.labels)
-	s.current.down = s.current.down.next(unlisted, now)
+	s.current.down, s.current.admissions = s.current.down.next(unlisted, now), admissions(unlisted)
 	s.current.known, s.current.outside = lists, unlisted[:min(len(unlisted), maxOutside)]
 	s.current.orphans = findOrphans(lists, s.configured, seen.members, &s.restarts)
 	s.overrides.Prune(now, lists, seen.seedsTried && now.Sub(s.began) > inheritTime)
@@ -128,12 +131,9 @@ func (s *poolSet) compute(configured []settings.Members, kept staticLists, seen 
 	static, missing := s.resolver.resolve(configured)
 	up := seen.healthy()
 	members := s.restarts.bridge(seen.members, s.configured, up, now)
-	var unproven []refusal
-	if s.keyless != nil {
-		members, unproven = s.keyless.siftApps(configured, members)
-	}
+	members, unwelcome := siftApps(configured, members, s.keyless)
 	lists, refused := poolLists(static, kept, members, up, now)
-	return lists, slices.Concat(unproven, refused, missing)
+	return lists, slices.Concat(unwelcome, refused, missing)
 }
 
 // inherit adds the apps that the proxies know to the lists, shortly after this process has started.

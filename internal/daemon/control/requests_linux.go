@@ -22,7 +22,7 @@ func (p *Process) handlers() []handler {
 		{prefix: dismissPrefix, caller: keyHoldingBalancer, serve: p.handleDismiss},
 		{prefix: limits.Prefix, caller: keyHolder, withoutKey: errCountsNeedKey, serve: p.limits.HandlePeer},
 		{prefix: commandPrefix, caller: commandSigner, serve: p.remote.handle},
-		{prefix: "", caller: anyMember, serve: p.handleInFlight}, // an agent's request is plain JSON, so this row is the last
+		{prefix: "", caller: anyMember, serve: p.handleAgent}, // an agent's request is plain JSON, so this row is the last
 	}
 }
 
@@ -50,15 +50,21 @@ func (p *Process) handleOverrides(from membership.Member, body []byte) ([]byte, 
 	return p.syncer.Handle(from.Name, body)
 }
 
-// handleInFlight counts the running requests to the apps of an agent that drains.
-func (p *Process) handleInFlight(from membership.Member, body []byte) ([]byte, error) {
-	q, err := protocol.ParseQuestion(body)
-	if err != nil {
+// handleAgent answers an agent's question about its own apps.
+func (p *Process) handleAgent(from membership.Member, body []byte) ([]byte, error) {
+	switch q, err := protocol.ParseQuestion(body); {
+	case err != nil:
 		return nil, err
+	case q.Admission != nil:
+		return protocol.Encode(p.pools.state().admissions[from.Name])
+	case q.InFlight != nil:
+		return p.handleInFlight(from)
 	}
-	if q.InFlight == nil {
-		return nil, errors.New("that is a question for an agent")
-	}
+	return nil, errors.New("that is a question for an agent")
+}
+
+// handleInFlight counts the running requests to the apps of an agent that drains.
+func (p *Process) handleInFlight(from membership.Member) ([]byte, error) {
 	proxies, _ := p.observed.proxyViews()
 	if len(proxies) == 0 && p.observed.snapshot().needsNoProxy() {
 		return protocol.Encode(protocol.InFlight{}) // and no requests will come

@@ -107,12 +107,11 @@ func (f *choiceFile) run(ctx context.Context, log *slog.Logger) {
 // restoreChoices reads the present servers that an earlier keeper has stored. A balancer that cannot read them serves all
 // the same, and learns them from its peers.
 func (k *Keeper) restoreChoices() {
-	dir := stateDir(k.cfg.Control.StateDir)
-	if dir == "" {
+	if k.stateDir == "" {
 		return
 	}
 	v := &k.loop.poolViews
-	v.file = newChoiceFile(dir)
+	v.file = newChoiceFile(k.stateDir)
 	stored, err := v.file.read()
 	if err != nil {
 		k.log.Error("the stored present servers cannot be read, so they are chosen anew", "err", err)

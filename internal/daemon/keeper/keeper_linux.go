@@ -47,6 +47,8 @@ type Keeper struct {
 	orphans *supervise.Orphans
 	closers []func() error
 
+	stateDir string // empty: nothing is stored
+
 	reloadSignals <-chan os.Signal
 	logSignals    <-chan os.Signal
 }
@@ -194,7 +196,8 @@ func openPeers(l *loop, boot uint64, cfg *config.Config) (*peers.Peers, error) {
 // buildProcesses opens the files and sockets that the other processes need. It starts none of them.
 func (k *Keeper) buildProcesses(loops int) error {
 	l := k.loop
-	stored, err := k.buildCertifier(stateDir(k.cfg.Control.StateDir))
+	k.claimStateDir(defaultStateDir)
+	stored, err := k.buildCertifier(k.stateDir)
 	if err != nil {
 		return err
 	}
@@ -241,17 +244,6 @@ func (k *Keeper) openControlFiles() ([]*os.File, error) {
 		files = append(files, f)
 	}
 	return files, nil
-}
-
-// openStateFiles opens the files of state_dir. If they cannot be written, as on a read-only disk, clients are served all
-// the same.
-func (k *Keeper) openStateFiles() []*os.File {
-	files, err := openState(stateDir(k.cfg.Control.StateDir))
-	if err != nil {
-		k.log.Error("state_dir cannot be used: members, gossip keys, overrides of backends and the timeline are lost at a restart", "err", err)
-		k.loop.stateError = err.Error()
-	}
-	return files
 }
 
 const (

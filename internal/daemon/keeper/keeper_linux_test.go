@@ -64,7 +64,7 @@ func TestTheControlSocketIsSharedWithItsGroup(t *testing.T) {
 
 func TestAStateThatCannotBeWrittenIsSaidAndNoObstacle(t *testing.T) {
 	k := &Keeper{cfg: &config.Config{}, loop: &loop{}, log: slog.New(slog.DiscardHandler)}
-	k.cfg.Control.StateDir = "/proc/tandem"
+	k.stateDir = "/proc/tandem"
 	if files := k.openStateFiles(); len(files) > 0 || !strings.Contains(k.loop.stateError, "/proc/tandem") {
 		t.Errorf("%d files, and the status says %q", len(files), k.loop.stateError)
 	}

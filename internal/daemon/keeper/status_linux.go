@@ -2,13 +2,10 @@ package keeper
 
 import (
 	"cmp"
-	"fmt"
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
@@ -184,44 +181,4 @@ func answers(st vip.Status) status.Answers {
 		}
 	}
 	return a
-}
-
-// stateVariable is systemd's name for a unit's StateDirectory: a list separated by colons.
-const stateVariable = "STATE_DIRECTORY"
-
-// stateDir returns the configured directory, or systemd's; empty: there is none.
-func stateDir(configured string) string {
-	if configured != "" {
-		return configured
-	}
-	dir, _, _ := strings.Cut(os.Getenv(stateVariable), ":")
-	return dir
-}
-
-// openState opens the files that control needs after a restart, since control itself may not open files. They contain
-// the members of the cluster, so that control finds the apps at once; the rotated gossip keys; the timeline; what
-// operators set for backends; and the settings of Traefik's containers. openState returns none if there is no directory.
-// Then the apps find the balancer, and the keys come from the key file.
-func openState(dir string) ([]*os.File, error) {
-	if dir == "" {
-		return nil, nil
-	}
-	err := os.MkdirAll(dir, 0o700)
-	var files []*os.File
-	for _, name := range []string{"members", "gossip-keys", "timeline.0", "timeline.1", "backends", "traefik"} {
-		var f *os.File
-		if err == nil {
-			f, err = os.OpenFile(filepath.Join(dir, name), os.O_RDWR|os.O_CREATE, 0o600)
-		}
-		if err == nil {
-			files = append(files, f)
-		}
-	}
-	if err != nil {
-		for _, f := range files {
-			f.Close()
-		}
-		return nil, fmt.Errorf("state_dir: %w", err)
-	}
-	return files, nil
 }

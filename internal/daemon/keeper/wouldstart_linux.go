@@ -20,8 +20,10 @@ func wouldStart(next, running *config.Config) error {
 			return err
 		}
 	}
-	if len(next.ACME.Names) > 0 && stateDir(next.Control.StateDir) == "" {
-		return reload.ErrNoStateDir
+	if len(next.ACME.Names) > 0 {
+		if dir, _, err := findStateDir(next.Control.StateDir, defaultStateDir); dir == "" {
+			return errors.Join(reload.ErrNoStateDir, err)
+		}
 	}
 	if err := supervise.CheckUsers(next); err != nil {
 		return err

@@ -129,6 +129,7 @@ func (l *loopback) start(ctx context.Context, format string, args ...any) (kill 
 	ctx, kill = context.WithCancel(ctx)
 	cmd := exec.CommandContext(ctx, l.exe, strings.Fields(fmt.Sprintf(format, args...))...)
 	cmd.Args[0], cmd.Stdout, cmd.Stderr = "tandem", &l.output, &l.output
+	cmd.Env = append(cmd.Environ(), "STATE_DIRECTORY=") // the demo leaves nothing behind
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		l.giveUp(err)

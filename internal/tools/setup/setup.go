@@ -114,8 +114,7 @@ func (s *Setup) put(name string, text []byte) error {
 
 // finish sets up the service of a balancer, and says what to do next.
 func (s *Setup) finish(ctx context.Context, cfg *config.Config) {
-	// As in the unit. Without a state directory, drains and the timeline would be lost at a restart.
-	start := "sudo env STATE_DIRECTORY=/var/lib/tandem tandem lb --config " + s.path(configName)
+	start := "sudo tandem lb --config " + s.path(configName)
 	if s.ensureService(ctx, balancerUnit) {
 		start = "sudo systemctl enable --now " + balancerUnit
 	}

@@ -83,7 +83,7 @@ func TestInitAppliesNoNewSetupToARunningPair(t *testing.T) {
 	p := rig.NewApplyPair(rig.NewSite(t))
 	p.Ready()
 	p.Must(os.Remove(p.File("lb1")))
-	invite(p, "", "web2", func() {}, `still runs.*has got the files\.\s+Next:(?s:.*) STATE_DIRECTORY=/var/lib/tandem tandem lb --config `)
+	invite(p, "", "web2", func() {}, `still runs.*has got the files\.\s+Next:(?s:.*) sudo tandem lb --config `)
 	invite(p, "--invite", "web1", func() {}, `has got the files\.\s+tandem.toml has other changes`)
 }
 

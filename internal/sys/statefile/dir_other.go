@@ -1,0 +1,7 @@
+//go:build !unix
+
+package statefile
+
+import "errors"
+
+func checkOwn(string) error { return errors.ErrUnsupported }
