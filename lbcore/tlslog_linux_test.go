@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"sync/atomic"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/test/testenv"
@@ -33,6 +34,29 @@ func TestARevocationReachesOpenConnectionsAndSessions(t *testing.T) {
 			c.ClientCAsID, c.CheckClient = "with a list", func([]*x509.Certificate) error { return errors.New("revoked") }
 		})
 		open.expect(t, "421", "admin", "/")
+		b.visitor(version, "admin", ann, sessions).expect(t, "failed", "admin", "/")
+	})
+}
+
+// A revocation list expires without a reload.
+func TestCheckClientDecidesAnewForAResumedSession(t *testing.T) {
+	overEachVersion(t, func(t *testing.T, version int) {
+		b, sessions := newCertificateBed(t, lbcore.ClientCertsRequired), new(oneSession)
+		var expired atomic.Bool
+		b.reloadTLS(func(c *lbcore.TLSConfig) {
+			c.ClientCAsID, c.CheckClient = "with a list", func([]*x509.Certificate) error {
+				if expired.Load() {
+					return errors.New("the list has expired")
+				}
+				return nil
+			}
+		})
+		ann := b.authority.sign("ann")
+		for range 2 {
+			b.visitor(version, "admin", ann, sessions).expect(t, isAnn, "admin", "/")
+		}
+		testenv.Until(t, "a session is resumed", func() bool { return b.counters().TLS.Resumed > 0 })
+		expired.Store(true)
 		b.visitor(version, "admin", ann, sessions).expect(t, "failed", "admin", "/")
 	})
 }
