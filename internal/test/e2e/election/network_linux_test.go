@@ -364,8 +364,8 @@ func TestE8TwoActivesAgreeOnEachSegment(t *testing.T) {
 // The adverts of an active arrive, but its frames on the VIP's segment do not. It yields properly,
 // and says why (E6). It still hears the others' broadcasts there, so it is not isolated (E12).
 func TestE6AnActiveThatIsOfNoUseYields(t *testing.T) {
-	// It gives the agents up at about the same time. A listed backend stays up for longer, so that no other rule moves the VIP.
-	s, active := newTwoSegmentPair(t, "--backend", "192.168.42.21:3000")
+	// It gives the agents up at about the same time. Listed backends stay up for longer, so that no other rule moves the VIP.
+	s, active := newTwoSegmentPair(t, "--backend", "192.168.42.21:3000,192.168.42.22:3000")
 	cut := time.Now()
 	if err := s.Hosts[active].SilenceOn("front"); err != nil {
 		t.Fatal(err)

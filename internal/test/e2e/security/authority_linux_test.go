@@ -10,7 +10,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/test/kit/rig"
 )
 
-const twoStatic = `backends = ["192.168.42.21:3000", "192.168.42.22:3000"]` + "\nallow = [\"192.168.42.0/24\"]\n"
+const twoStatic = `backends = ["192.168.42.21:3000", "192.168.42.22:3000"]` + "\n" + rig.AllowAgents
 
 // startWithGossipKey starts a balancer on web3 that has only what every app has.
 func startWithGossipKey(s *rig.Site, gossip string) {

@@ -51,32 +51,40 @@ func TestWithoutKeysAnAgentInAnotherSubnetIsTurnedAway(t *testing.T) {
 	}
 }
 
-func TestWithoutKeysAPoolThatListsItsServersTakesNoAgent(t *testing.T) {
+func TestAPoolThatListsItsServersTakesNoAgent(t *testing.T) {
 	rig.Tagged(t, rig.Short)
-	s := rig.NewSite(t)
-	s.Conf = rig.PairConf("") + "backends = [\"192.168.42.21:3000\"]\n"
-	s.Start("web1", "webapp", "--listen", ":3000", "--name", "web1")
-	s.StartLB("lb1")
-	s.UntilServedBy("web1")
-	s.StartApp("web2")
-	s.UntilStatusSays("lb1", "the pool lists its servers")
-	checkOnlyServedBy(s, "web1")
-}
-
-func TestKeysOrAllowAdmitAnAgentFromAnotherSubnetToAListedPool(t *testing.T) {
 	const listed = "backends = [\"192.168.42.21:3000\"]\n"
 	for name, prepare := range map[string]func(s *rig.Site){
-		"keys":  func(s *rig.Site) { s.Agent = []string{"--gossip-key-file", s.Keyed("", listed)} },
+		"with keys":    func(s *rig.Site) { s.Agent = []string{"--gossip-key-file", s.Keyed("", listed)} },
+		"without keys": func(s *rig.Site) { s.Conf = rig.PairConf("") + listed },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := rig.NewSite(t)
+			prepare(s)
+			s.Start("web1", "webapp", "--listen", ":3000", "--name", "web1")
+			s.StartLB("lb1")
+			s.UntilServedBy("web1")
+			s.StartApp("web2")
+			s.UntilStatusSays("lb1", "the pool lists its servers")
+			s.UntilItLogs("web2", "the pool lists its servers")
+			checkOnlyServedBy(s, "web1")
+		})
+	}
+}
+
+func TestKeysOrAllowAdmitAnAgentFromAnotherSubnet(t *testing.T) {
+	const listed = "backends = [\"192.168.42.21:3000\"]\n"
+	for name, prepare := range map[string]func(s *rig.Site){
+		"keys":  func(s *rig.Site) { s.Agent = []string{"--gossip-key-file", s.Keyed("", "")} },
 		"allow": func(s *rig.Site) { s.Conf = rig.PairConf("") + listed + "allow = [\"10.9.0.0/24\"]\n" },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := rig.NewSite(t)
 			moveFarAway(s, "web3")
 			prepare(s)
-			s.Start("web1", "webapp", "--listen", ":3000", "--name", "web1")
 			s.StartLB("lb1")
 			s.StartApp("web3")
-			s.UntilServedBy("web1", "web3")
+			s.UntilServedBy("web3")
 		})
 	}
 }

@@ -87,7 +87,7 @@ pool = "web"
 drain_time = "4s"
 `
 
-// AllowAgents is the line with which a pool that lists its servers also takes the site's agents, without keys.
+// AllowAgents is the line with which a pool that lists its servers also takes the site's agents.
 const AllowAgents = "allow = [\"192.168.42.0/24\"]\n"
 
 // AllowAll is the line with which a frontend admits every client.
