@@ -76,6 +76,7 @@ func (c *checker) check(path string, raw *rawConfig) {
 	c.ports(raw)
 	c.coverage(raw)
 	c.proxyLoops(raw)
+	c.addRelays()
 	c.redirects(raw)
 	c.bypasses(raw.Frontend, cfg.Frontends)
 	cfg.Labels = c.labels(raw)

@@ -29,7 +29,7 @@ func (c *checker) proxyLoops(raw *rawConfig) {
 					"give the app's own address")
 			} else if f := c.frontendAt(firstWord(t.V), hosts, pool); f != nil {
 				// Only a warning: a stored version with such a backend must load, and a host in join need not be a balancer.
-				c.warn(t.At, fmt.Sprintf("%s is a balancer's own frontend %s, which uses this pool: requests would loop",
+				c.warn(t.At, fmt.Sprintf("%s is a balancer's own frontend %s, which uses this pool: it is left out if requests would loop",
 					firstWord(t.V), f.Name), "give the app's own address and port")
 			}
 		}
@@ -76,4 +76,24 @@ func (c *checker) frontendAt(backend string, hosts map[string]bool, pool string)
 func sendsTo(f *settings.Frontend, pool string) bool {
 	_, byRule := protections(f)[pool]
 	return byRule || f.PlainPool == pool || slices.ContainsFunc(f.SNI, func(to [2]string) bool { return to[1] == pool })
+}
+
+// addRelays tells each pool of its frontends for TCP and UDP. A running balancer needs them to find the loops that only
+// the addresses of names and agents show.
+func (c *checker) addRelays() {
+	byPool := map[string][]settings.Relay{}
+	for i := range c.cfg.Frontends {
+		f := &c.cfg.Frontends[i]
+		if f.Mode != "tcp" && !f.UDP() {
+			continue
+		}
+		for _, way := range slices.Concat(f.SNI, [][2]string{{settings.NoTLS, f.PlainPool}, {"", f.Pool}}) {
+			name, pool := way[0], way[1]
+			byPool[pool] = append(byPool[pool], settings.Relay{Frontend: f.Name, Listen: f.Listen, UDP: f.UDP(), ServerName: name})
+		}
+	}
+	for i := range c.cfg.Pools {
+		p := &c.cfg.Pools[i]
+		p.Members.Relays = byPool[p.Name]
+	}
 }

@@ -138,6 +138,7 @@ func tablesOf(c *Config) []content {
 	pools := slices.Clone(c.Pools)
 	for i := range pools {
 		pools[i].Listing = settings.Listing{} // it follows from the backends, and is no part of the protocol's digest
+		pools[i].Members.Relays = nil         // likewise, from the frontends
 	}
 	all := []content{
 		digest("cluster", c.Cluster), digest("vip", c.VIPs...), digest("frontend", c.Frontends...), digest("pool", pools...),

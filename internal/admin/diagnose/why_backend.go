@@ -405,6 +405,12 @@ func outsideStory(v status.NodeView, o status.Outside, all []status.Entry) statu
 			"an agent's own address is the one that it gossips from; on a host with several, choose it with advertise, or --advertise",
 		}
 	}
+	if o.Refused && o.Member == "" {
+		next = []string{
+			fmt.Sprintf("put the app's own address into backends of [pool.%s]", o.Pool),
+			"or let the name lead to the app, where the balancers look it up",
+		}
+	}
 	if slices.ContainsFunc(v.Status.Failed, func(a status.FailedApp) bool { return a.Pool == o.Pool && a.App == o.App }) {
 		next[1] = "if it is gone for good: tandem dismiss " + phrase.ForShell(o.Pool+"/"+o.App)
 	}

@@ -62,8 +62,11 @@ type Frontend struct {
 
 // Addr returns Listen as an address. An invalid Addr in it means all addresses of both families. 0.0.0.0 and :: mean
 // all addresses of their own family.
-func (f *Frontend) Addr() netip.AddrPort {
-	listen, _, _ := strings.Cut(f.Listen, "/")
+func (f *Frontend) Addr() netip.AddrPort { return ListenAddr(f.Listen) }
+
+// ListenAddr is [Frontend.Addr] for a text in the form of Listen.
+func ListenAddr(listen string) netip.AddrPort {
+	listen, _, _ = strings.Cut(listen, "/")
 	if digits, all := strings.CutPrefix(listen, ":"); all {
 		port, _ := strconv.ParseUint(digits, 10, 16)
 		return netip.AddrPortFrom(netip.Addr{}, uint16(port))

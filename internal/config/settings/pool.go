@@ -77,6 +77,8 @@ type Members struct {
 	Affinity    bool `json:"affinity,omitempty"`      // see Pool.Affinity
 	Panics      bool `json:"panics,omitempty"`        // it has a PanicThreshold
 
+	Relays []Relay `json:"relays,omitempty"` // the ways into the pool that [Routes] does not show
+
 	MinBackends int           `json:"min_backends,omitempty" toml:"min_backends" default:"0" min:"0" max:"1000"`     // how many should be up; 0: no event is raised
 	MinAfter    time.Duration `json:"min_after,omitempty" toml:"min_backends_after" default:"5s" min:"1s" max:"10m"` // how long there must be fewer before an event is raised
 }
@@ -194,3 +196,14 @@ type Consul struct {
 func (c Consul) UsesSystemRoots() bool {
 	return len(c.CAs) == 0 && strings.HasPrefix(strings.ToLower(c.Address), "https:")
 }
+
+// Relay is a way from a frontend with mode "tcp" or "udp" into a pool.
+type Relay struct {
+	Frontend   string `json:"frontend"`
+	Listen     string `json:"listen"`
+	UDP        bool   `json:"udp,omitempty"`
+	ServerName string `json:"server_name,omitempty"` // as in Frontend.SNI, or NoTLS; empty: all other connections
+}
+
+// NoTLS is the Relay.ServerName for Frontend.PlainPool.
+const NoTLS = "(no TLS)"

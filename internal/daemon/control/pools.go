@@ -23,6 +23,8 @@ type refusal struct {
 	Kind              refusalKind
 }
 
+func (r refusal) sentence() string { return "The pool does not take it: " + r.Reason + "." }
+
 type refusalKind uint8
 
 const (
@@ -31,6 +33,7 @@ const (
 	unknownPool
 	noRouter   // the labels of its container lead no request to it
 	unresolved // its host name has no usable address
+	looping    // its address leads back to its pool
 )
 
 // maxBackends limits the apps of members in all pools together, well above the usual number. The oldest ones are kept,
@@ -321,13 +324,19 @@ const maxOutside = 64
 // gone last.
 func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) []status.Outside {
 	var rejected, waiting, gone []status.Outside
-	reasons := make(map[appKey]string, len(refused))
+	reasons := make(map[appKey]refusal, len(refused))
 	for _, r := range slices.Backward(refused) {
-		reasons[appKey{r.Pool, r.App}] = r.Reason
+		reasons[appKey{r.Pool, r.App}] = r
 	}
 	in := make(map[string]bool)
 	for _, l := range lists.Pools {
 		addApps(in, l.Backends)
+	}
+	for _, r := range refused { // of any origin, and also in the pools of labels
+		if r.Kind == looping {
+			rejected, in[r.App] = append(rejected, loopOutside(r)), true
+			delete(reasons, appKey{r.Pool, r.App})
+		}
 	}
 	for _, m := range members {
 		if m.Meta.Role != membership.RoleAgent {
@@ -338,7 +347,7 @@ func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) [
 			reason, isRefused := reasons[appKey{one.Pool, one.App}]
 			switch {
 			case isRefused:
-				one.Refused, one.Why = true, "The pool does not take it: "+reason+"."
+				one.Refused, one.Why = true, reason.sentence()
 			case in[one.App]:
 				continue
 			case m.Meta.Unattended:

@@ -11,6 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/control/labels"
+	"github.com/tandem-lb/tandem/internal/daemon/control/loops"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/membership"
@@ -33,6 +34,7 @@ type poolSet struct {
 	mu                 sync.Mutex // protects what follows
 	resolver           *resolver
 	restarts           restarts
+	loops, nextLoops   loops.Finder // of configured, and of prepare
 	lastAddrs          lastAddrs
 	configured         []settings.Members
 	static, nextStatic staticLists    // of configured, and of prepare
@@ -90,7 +92,7 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 	lists, refused := s.compute(s.configured, s.static, seen, now)
 	s.overrides.FollowRenames(lists, now)
 	if s.prepare != nil {
-		coming, _ := s.compute(next, s.nextStatic, seen, now)
+		coming := s.coming(seen, now)
 		s.overrides.FollowRenames(coming, now)
 		lists = reloadLists(lists, coming, s.prepare.ID)
 	}
@@ -109,6 +111,7 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 		s.relabelled = s.relabelled || len(views) > 0
 	}
 	s.inherit(lists, views, seen.members)
+	refused = append(refused, loopRefusals(s.loops.Remove(lists, siteOf(start, s.labels.WithRoutes(start.Routes), seen.keeper)))...)
 	unlisted := withoutUnwanted(outside(s.lastAddrs.complete(seen.members), refused, lists), refused, s.labels)
 	s.current.down, s.current.admissions = s.current.down.next(unlisted, now), admissions(unlisted)
 	s.current.known, s.current.outside = lists, unlisted[:min(len(unlisted), maxOutside)]
@@ -136,6 +139,14 @@ func (s *poolSet) compute(configured []settings.Members, kept staticLists, seen 
 	return lists, slices.Concat(unwelcome, refused, missing)
 }
 
+// coming returns the lists for the prepared reload. The caller must hold s.mu.
+func (s *poolSet) coming(seen snapshot, now time.Time) *ipc.Pools {
+	next := s.prepare.Control
+	lists, _ := s.compute(next.Pools, s.nextStatic, seen, now)
+	s.nextLoops.Remove(lists, siteOf(next, next.Routes, seen.keeper))
+	return lists
+}
+
 // inherit adds the apps that the proxies know to the lists, shortly after this process has started.
 func (s *poolSet) inherit(lists *ipc.Pools, proxies []proxyView, members []membership.Member) {
 	if time.Since(s.began) < inheritTime {
@@ -158,7 +169,7 @@ func (s *poolSet) previewLocked() *ipc.Pools {
 	}
 	seen := s.observed.snapshot()
 	views, _ := s.observed.proxyViews()
-	lists, _ := s.compute(s.prepare.Control.Pools, s.nextStatic, seen, time.Now())
+	lists := s.coming(seen, time.Now())
 	s.inherit(lists, views, seen.members)
 	return drainUnattended(s.overrides.Apply(lists), seen.healthy())
 }

@@ -68,12 +68,12 @@ func TestAnExpiredListRefusesTheClientsOfItsAuthority(t *testing.T) {
 		lists   string
 		refused bool
 	}{
-		"of the issuer":               {old, true},
-		"of the root":                 {root.Revoke(-ct.Day) + fresh, true},
-		"of another authority":        {other.Revoke(-ct.Day), false},
+		"of the issuer":                {old, true},
+		"of the root":                  {root.Revoke(-ct.Day) + fresh, true},
+		"of another authority":         {other.Revoke(-ct.Day), false},
 		"of another key with the name": {ct.Issue(root, "Staff", ct.CA).Revoke(-ct.Day) + fresh, false},
-		"before a fresh one":          {old + fresh, false},
-		"after a fresh one":           {fresh + old, false},
+		"before a fresh one":           {old + fresh, false},
+		"after a fresh one":            {fresh + old, false},
 	} {
 		check, err := Revocations([]byte(ct.PEM(root, other) + c.lists))
 		if err != nil {

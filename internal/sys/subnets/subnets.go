@@ -14,6 +14,7 @@ import (
 const (
 	afterMiss = time.Second
 	afterHit  = time.Minute
+	forAddrs  = 5 * time.Second // an address may move to another host
 )
 
 // own serves the whole process.
@@ -35,10 +36,19 @@ func Contain(addr netip.Addr) bool {
 
 // List returns the subnets, without the link-local ones.
 func List() []netip.Prefix {
-	return slices.DeleteFunc(slices.Clone(own.notOlderThan(afterHit)), func(p netip.Prefix) bool { return p.Addr().IsLinkLocalUnicast() })
+	var all []netip.Prefix
+	for _, p := range own.notOlderThan(afterHit) {
+		if !p.Addr().IsLinkLocalUnicast() {
+			all = append(all, p.Masked())
+		}
+	}
+	return all
 }
 
-// notOlderThan returns the subnets, which the caller must not change. If the interfaces cannot be read, the former ones stay.
+// Addrs returns this host's addresses, each with the length of its subnet. The caller must not change them.
+func Addrs() []netip.Prefix { return own.notOlderThan(forAddrs) }
+
+// notOlderThan returns the addresses, which the caller must not change. If the interfaces cannot be read, the former ones stay.
 func (o *cache) notOlderThan(age time.Duration) []netip.Prefix {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -53,7 +63,7 @@ func (o *cache) notOlderThan(age time.Duration) []netip.Prefix {
 	o.all = nil
 	for _, a := range addrs {
 		if p, err := netip.ParsePrefix(a.String()); err == nil {
-			o.all = append(o.all, p.Masked())
+			o.all = append(o.all, p)
 		}
 	}
 	return o.all

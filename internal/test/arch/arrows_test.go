@@ -66,13 +66,14 @@ var parts = []part{
 	{"internal/daemon/keeper/reload", imports("sys/mount sys/program daemon/keeper/children daemon/keeper/readiness daemon/keeper/supervise daemon/ipc vip config config/accepted config/settings admin/status"), "reads the file and changes the processes; the keeper changes itself"},
 	{"internal/daemon/keeper/supervise", imports("daemon/keeper/children daemon/keeper/listen daemon/keeper/readiness daemon/ipc config config/settings admin/status sys/profile"), "owns the proxies, control and the runners, and knows nothing of the election"},
 	{"internal/daemon/control", imports(`membership config/settings daemon/ipc admin/status admin/api admin/diagnose admin/web admin/metrics admin/timeline admin/haproxyapi
-		daemon/control/overrides daemon/control/programs daemon/control/limits daemon/control/recorder daemon/control/labels daemon/control/history daemon/control/alerts
+		daemon/control/overrides daemon/control/programs daemon/control/limits daemon/control/recorder daemon/control/labels daemon/control/history daemon/control/alerts daemon/control/loops
 		hook hook/template agent/protocol discovery discovery/dns discovery/consul discovery/traefik sys/profile`), "the operator's side: it can ask the keeper, but has none of its rights"},
 	{"internal/daemon/control/overrides", imports("membership daemon/ipc admin/api admin/status"), "keeps and exchanges what operators have set, and does not know how lists are made"},
 	{"internal/daemon/control/programs", imports("config/settings daemon/ipc admin/api admin/status hook hook/template"), "decides when programs run, and does not know where events come from"},
 	{"internal/daemon/control/limits", imports("membership daemon/ipc admin/status"), "adds up counts; its caller carries the requests"},
 	{"internal/daemon/control/recorder", imports("membership daemon/ipc admin/status admin/timeline"), "writes what it is given, and asks nobody"},
 	{"internal/daemon/control/labels", imports("membership config/settings daemon/ipc admin/status discovery/traefik"), "keeps what agents say of their containers; its caller carries the requests"},
+	{"internal/daemon/control/loops", imports("config config/settings daemon/ipc admin/status admin/api lbcore/route"), "pure: follows made-up requests through the rules; only its tests read a configuration"},
 	{"internal/daemon/control/alerts", imports("admin/diagnose admin/status admin/timeline hook"), "pure: decides when hooks are told of a trouble"},
 	{"internal/daemon/control/history", imports("admin/status"), "pure: adds up the reports that it is given"},
 	{"internal/daemon/proxy", imports("daemon/proxy/udp agent/syslog lbcore lbcore/check lbcore/route config/settings admin/status daemon/ipc"), "the process that clients talk to knows nothing else"},
