@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -161,7 +162,7 @@ func (s chainSet) refusals(next chainSet) []string {
 		if next.Damaged && len(s.Files) > 0 && certchain.Unrevoked(s.Files[0].PEM, next.Files[0].PEM) > 0 {
 			return []string{"a part of the file is damaged, so revoked certificates would be accepted again"}
 		}
-		return s.newStrayLists(next)
+		return slices.Concat(s.newStrayLists(next), s.newExpiredLists(next, clients.Now))
 	}
 	if clients.Refusals(s.chains(), next.chains(), next.Ordered) == nil {
 		return nil
@@ -179,6 +180,17 @@ func (s chainSet) newStrayLists(next chainSet) (all []string) {
 	for _, issuer := range certchain.StrayLists(next.file("").PEM) {
 		if !slices.Contains(known, issuer) {
 			all = append(all, strayList(issuer))
+		}
+	}
+	return all
+}
+
+// newExpiredLists describes the expired revocation lists of next, unless s refuses the clients of that issuer already.
+func (s chainSet) newExpiredLists(next chainSet, now time.Time) (all []string) {
+	known := certchain.ExpiredLists(s.file("").PEM, now)
+	for _, issuer := range certchain.ExpiredLists(next.file("").PEM, now) {
+		if !slices.Contains(known, issuer) {
+			all = append(all, fmt.Sprintf("the revocation list of %q has expired, so all its clients would be refused", issuer))
 		}
 	}
 	return all

@@ -44,6 +44,8 @@ func TestAChangeOfTheClientsAuthoritiesIsDescribedAndJudged(t *testing.T) {
 		{revoked, revoked[:len(revoked)-50], "1 no longer revoked", "damaged"},
 		{revoked, ct.PEM(a) + b.Revoke(ct.Day, sub), "1 no longer revoked", `"B" matches no authority`},
 		{ct.PEM(a), ct.PEM(a) + ct.Issue(nil, "A", ct.CA).Revoke(ct.Day, sub), "0 → 1", `"A" matches no authority`},
+		{ct.PEM(a), ct.PEM(a) + a.Revoke(-ct.Day, sub), "0 → 1", `"A" has expired`},
+		{ct.PEM(a) + a.Revoke(-ct.Day), ct.PEM(a) + a.Revoke(-ct.Day, sub), "0 → 1", ""},
 		{ct.PEM(a) + sub.Revoke(ct.Day), ct.PEM(a) + sub.Revoke(ct.Day, b), "0 → 1", ""},
 		{revoked, ct.PEM(a), "1 no longer revoked", ""},
 		{ct.PEM(a), ct.PEM(expired), `removes "A"`, "it expired"},

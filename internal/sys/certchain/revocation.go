@@ -149,6 +149,22 @@ func Latest(lists []*CRL) (latest []*CRL) {
 
 func (l *CRL) expired(now time.Time) bool { return !l.NextUpdate.IsZero() && now.After(l.NextUpdate) }
 
+// ExpiredLists returns the issuers whose latest revocation list in a PEM text has expired.
+func ExpiredLists(text []byte, now time.Time) (issuers []string) {
+	var lists []*CRL
+	for der := range blocks(text, CRLBlock) {
+		if l, err := ParseCRL(der); err == nil {
+			lists = append(lists, l)
+		}
+	}
+	for _, l := range Latest(lists) {
+		if l.expired(now) {
+			issuers = append(issuers, Name(l.Issuer))
+		}
+	}
+	return issuers
+}
+
 // Revocations returns a check that refuses a verified chain if a revocation list in a PEM text names one of its
 // certificates. It also refuses the chain once the latest list of one of its issuers has expired, since any of that
 // issuer's certificates may have been revoked since. The check is nil if the text has no list.
