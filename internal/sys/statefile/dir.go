@@ -1,38 +1,29 @@
 package statefile
 
 import (
-	"errors"
-	"io/fs"
+	"fmt"
 	"os"
-	"path/filepath"
-	"slices"
+	"strings"
 )
 
-// MakeDir makes a directory and its parents with this mode, whatever the umask, and waits until they are on the disk.
-func MakeDir(dir string, mode fs.FileMode) error {
-	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if err := MakeDir(filepath.Dir(dir), mode); err != nil {
-		return err
-	}
-	if err := os.Mkdir(dir, mode); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	parent, err := os.Open(filepath.Dir(dir))
-	if err != nil {
-		return err
-	}
-	return errors.Join(os.Chmod(dir, mode), parent.Sync(), parent.Close())
+// DirVariable is systemd's name for a unit's StateDirectory: a list separated by colons.
+const DirVariable = "STATE_DIRECTORY"
+
+// NamedDir returns the directory that the environment names. If the variable is set and empty, nothing is to be stored.
+func NamedDir() (dir string, set bool) {
+	list, set := os.LookupEnv(DirVariable)
+	dir, _, _ = strings.Cut(list, ":")
+	return dir, set
 }
 
-// RemoveOthers removes the files of a directory that have none of these names.
-func RemoveOthers(dir string, names []string) error {
-	entries, err := os.ReadDir(dir)
-	for _, e := range entries {
-		if !slices.Contains(names, e.Name()) {
-			err = errors.Join(err, os.Remove(filepath.Join(dir, e.Name())))
-		}
+// OwnDir makes a directory if it is missing, and says why this process cannot keep its state there. Another user's
+// directory will not do, since that user could not read the new files.
+func OwnDir(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
 	}
-	return err
+	if err := checkOwn(dir); err != nil {
+		return fmt.Errorf("%s: %w", dir, err)
+	}
+	return nil
 }
