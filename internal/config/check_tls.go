@@ -48,6 +48,8 @@ func (c *checker) tls(raw *rawFrontendTLS, labelled bool) *settings.TLS {
 	}
 	t.ClientCAs = c.authorities(raw.ClientCAFile, true)
 	if slices.Contains(c.damaged, raw.ClientCAFile.V) {
+		c.slip(raw.ClientCAFile.At, raw.ClientCAFile.V+" has a damaged part, which may be a revocation list",
+			"fetch the authorities and their lists again; see: openssl storeutl -noout -text "+raw.ClientCAFile.V)
 		c.cfg.damagedCAs = append(c.cfg.damagedCAs, accepted.Digest(t.ClientCAs))
 	}
 	switch {

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -40,6 +41,11 @@ func LoadView(path string, view accepted.View) (*Config, error) {
 		return nil, err
 	}
 	cfg.Files, cfg.HasFallback = append(files, record.Path()), reading.HasFallback()
+	if view == accepted.Only && cfg.Cluster.Apply {
+		keys := KeysIn(KeyFileOnDisk(path, cfg.KeyFiles().Balancer))
+		isOwn := func(key []byte) bool { return !hasOthers([][]byte{key}, cfg.Cluster.BalancerKeys, bytes.Equal) }
+		cfg.OfAnotherSite = keys != nil && !slices.ContainsFunc(keys, isOwn)
+	}
 	for _, e := range reading.Entries {
 		if e.IsEdit() && !reading.Takes(e) {
 			cfg.Ignored = append(cfg.Ignored, e)
@@ -82,7 +88,10 @@ func LoadForStart(path string, view accepted.View, o Overrides) (*Config, error)
 		return cfg, nil
 	}
 	fallback, err := load(accepted.Only)
-	if err != nil {
+	if err != nil || fallback.OfAnotherSite {
+		if cfg != nil {
+			cfg.HasFallback = false
+		}
 		return cfg, refusal
 	}
 	if refusal == nil {

@@ -39,6 +39,7 @@ var kinds = map[string]struct{ bad, otherwise, why string }{
 	"gossip-key-unfinished":   {Warning, Warning, "an old key may still be accepted, and a new machine may get the wrong one"},
 	"configurations-differ":   {Error, Warning, "what works now may not after a failover"},
 	"consul-unread":           {Warning, Warning, "instances that start or stop are not noticed"},
+	"edit-refused":            {Warning, Warning, "the file on disk is not what the balancer uses"},
 	"forwarding-fails":        {Error, Error, "connections may break or go to the wrong host"},
 	"nat-at-risk":             {Warning, Warning, `connections to frontends with mode = "nat" may fail`},
 	"nat-backend-unreachable": {Error, Error, "they get no answer"},

@@ -173,15 +173,20 @@ func TestAStartFallsBackFromEditsThatCannotBeUsed(t *testing.T) {
 	}
 }
 
-func TestABalancerWithoutApplyFallsBackOnNothing(t *testing.T) {
-	p := newPlace(t)
-	p.install(version("long ago"))
-	if err := config.ForgetAccepted(p.path); err != nil {
-		t.Fatal(err)
-	}
-	p.write(p.path, "typo")
-	if _, err := config.LoadForStart(p.path, accepted.Saved, config.Overrides{Name: "lb1"}); err == nil {
-		t.Error("it starts")
+func TestABalancerThatHasLeftItsSiteFallsBackOnNothing(t *testing.T) {
+	for how, leave := range map[string]func(place) error{
+		"without apply": func(p place) error { return config.ForgetAccepted(p.path) },
+		"as a clone":    func(p place) error { return os.WriteFile(p.in("balancer.key"), keyFile("c"), 0o600) },
+	} {
+		p := newPlace(t)
+		p.install(version("long ago"))
+		if err := leave(p); err != nil {
+			t.Fatal(err)
+		}
+		p.write(p.path, "typo")
+		if _, err := config.LoadForStart(p.path, accepted.Saved, config.Overrides{Name: "lb1"}); err == nil {
+			t.Errorf("it starts %s", how)
+		}
 	}
 }
 

@@ -55,7 +55,8 @@ func numbersIn(b *config.Bundle) []string {
 func newSite(t *testing.T, seed uint64) *site {
 	s := &site{T: t, rand: rand.New(rand.NewPCG(seed, 0)), now: time.Now()}
 	first := withSite("", "site", ".key", ct.Issue(nil, "www", ct.Valid(-ct.Day, ct.Day)))
-	first.Text = append(first.Text, "deny_files = ['denied.txt']\n[control]\nadmin_token_file = 'token'\n"...)
+	first.Text = append(first.Text, "[[frontend]]\nlisten = ':81'\npool = 'web'\ndeny_files = ['denied.txt']\n"...)
+	first.Text = append(first.Text, "[control]\nstatus = ':936'\nadmin_token_file = 'token'\n"...)
 	first.Files["denied.txt"], first.Files["token"] = config.File{Data: []byte("192.0.2.1\n")}, config.File{Data: keyFile("t")}
 	for _, name := range []string{"lb1", "lb2"} {
 		b := &balancer{place: newPlace(t), site: s, name: name, saved: map[string]string{}}

@@ -183,7 +183,7 @@ var parts = []part{
 	{"internal/test/guest", nil, "boots another kernel, and knows the tests only as programs"},
 	{"internal/test/ipctest", imports("daemon/ipc config/settings test/testenv"), "plays a process of a balancer"},
 	{"internal/test/kit", imports("lab vip test/certtest test/testenv"), "a site, its faults and its clients, alike for Tandem and its peers"},
-	{"internal/test/kit/rig", imports("lab config forward/conntrack test/acmetest test/doctest test/labtest test/pinned test/testenv"), "drives processes for e2e, and reads their files and tracked connections"},
+	{"internal/test/kit/rig", imports("lab config config/accepted forward/conntrack test/acmetest test/doctest test/labtest test/pinned test/testenv"), "drives processes for e2e, and reads their files and tracked connections"},
 	{"internal/test/labtest", imports("lab test/testenv"), "ends a test that cannot have a lab"},
 	{"internal/test/mutate", nil, "runs tests against a changed source"},
 	{"internal/test/reachtest", imports("admin/status daemon/keeper/reach"), "hosts whose firewall is a function"},

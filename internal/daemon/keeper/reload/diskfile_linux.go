@@ -155,7 +155,7 @@ func (r *Reloader) tryStart(ctx context.Context, q readRequest, running *Loaded)
 	}
 	p, err := try(accepted.Saved)
 	if err != nil && running.Bundle != nil {
-		if fallback, fails := try(accepted.Only); fails == nil {
+		if fallback, fails := try(accepted.Only); fails == nil && !fallback.Config.OfAnotherSite {
 			fallback.Ignored = refusedFor(config.FirstLine(err), fallback.Ignored, q.Source.File)
 			p, err = fallback, nil
 		}

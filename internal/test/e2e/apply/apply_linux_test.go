@@ -41,8 +41,8 @@ func TestApplyBringsACertificateThatOnlyOneBalancerHas(t *testing.T) {
 		p.Renew("lb1", 1)
 		p.Put(p.File("lb1"), p.Conf+rig.SecureWeb)
 		p.Run("lb1", "nothing has changed", "apply", "--dry-run")
-		if left, _ := os.ReadDir(p.Dirs["lb2"]); len(left) != 2 {
-			t.Errorf("a dry run has left %v", left)
+		if fileExists(config.VersionsDir(p.File("lb2"))) {
+			t.Error("a dry run has stored a version")
 		}
 		p.Run("lb1", "version 2 is in effect on lb1, lb2", "apply")
 		p.BothShow(1)
@@ -95,12 +95,12 @@ func TestApplyRestartsBothForANewVIPAndWhenItIsNotConfirmed(t *testing.T) {
 		p.Run("lb2", "version 2 is in effect on lb1, lb2", "confirm")
 		p.BothHave(p.Conf + rig.SecondVIP)
 
-		p.Put(p.File("lb2"), p.Conf)
-		p.Run("lb2", "is undone in 5s", "apply", "--confirm", "5s")
+		p.Put(p.File("lb1"), p.Conf)
+		p.Run("lb1", "is undone in 5s", "apply", "--confirm", "5s")
 		p.BothHave(p.Conf + rig.SecondVIP)
-		p.Refused("lb1", "it was not confirmed in time", "confirm")
+		p.Refused("lb2", "it was not confirmed in time", "confirm")
 	}))
-	if kept, err := os.ReadFile(p.File("lb2") + ".before-apply"); string(kept) != p.Conf {
+	if kept, err := os.ReadFile(p.File("lb1") + ".before-apply"); string(kept) != p.Conf {
 		t.Errorf("the operator's file is lost: %v", err)
 	}
 }

@@ -126,7 +126,7 @@ func TestARebuiltBalancerCatchesUpWithTheVersionAndTheKeys(t *testing.T) {
 	p.Start("web2", "webapp", "--listen", ":3000", "--name", "removed")
 	old := strings.Replace(p.Conf, "[[vip]]\n", "[node.lb2]\npriority = 200\n[[vip]]\npreempt = true\n", 1) + "backends = [\"192.168.42.22:3000\"]\n"
 	p.Put(p.File("lb2"), old)
-	if fileExists(config.AppliedDir(p.File("lb2"))) {
+	if fileExists(config.VersionsDir(p.File("lb2"))) {
 		t.Fatal("lb2 has a history")
 	}
 	p.NoneFailed(p.Load(func() {

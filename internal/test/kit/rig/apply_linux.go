@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -119,7 +120,7 @@ func (p *ApplyPair) Applied(lb string) (appliedStatus, error) {
 	return st.Config, err
 }
 
-// Agreed waits until both are at rest with one version, in effect and on the disk, and returns its text.
+// Agreed waits until both are at rest with one version, in effect and accepted, and returns its text.
 func (p *ApplyPair) Agreed() (text string) {
 	p.T.Helper()
 	p.Until("both have one version", func() (bool, string) {
@@ -129,7 +130,7 @@ func (p *ApplyPair) Agreed() (text string) {
 			if err != nil {
 				return false, err.Error()
 			}
-			cfg, err := config.Load(p.File(lb))
+			cfg, err := config.LoadView(p.File(lb), accepted.Only)
 			if err != nil || cfg.Hash() != st.Hash || st.Applied.Busy || st.Applied.Trouble != "" {
 				return false, fmt.Sprintf("%s: %v, %+v", lb, err, st.Applied)
 			}

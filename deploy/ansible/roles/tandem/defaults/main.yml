@@ -4,6 +4,9 @@
 tandem_config: ""
 tandem_agent_config: ""
 
+# Whether to run 'tandem apply' with --force, as for undoing a change that somebody else has applied.
+tandem_force: false
+
 # Flags of 'tandem lb' that differ between balancers.
 tandem_flags: ""
 

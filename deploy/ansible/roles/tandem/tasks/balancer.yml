@@ -30,7 +30,9 @@
 # The first host changes all of them, or none. The others then find nothing to do.
 - name: Apply its configuration to all balancers
   ansible.builtin.command:
-    cmd: tandem apply --json {{ '--dry-run' if ansible_check_mode else '' }} /dev/stdin
+    cmd: >-
+      tandem apply --json {{ '--dry-run' if ansible_check_mode else '' }}
+      {{ '--force' if tandem_force | bool else '' }} /dev/stdin
     stdin: "{{ tandem_config }}"
     stdin_add_newline: false
   register: tandem_applied
