@@ -46,10 +46,10 @@ func (c *checker) tls(raw *rawFrontendTLS, labelled bool) *settings.TLS {
 	if raw.Certificates.Set && !raw.Certificates.Bad && len(raw.Certificates.V) == 0 {
 		c.add(raw.Certificates.At, "the list of certificates is empty", "name one file at least, or leave [frontend.tls] out")
 	}
+	c.damageAdmits = true
 	t.ClientCAs = c.authorities(raw.ClientCAFile, true)
+	c.damageAdmits = false
 	if slices.Contains(c.damaged, raw.ClientCAFile.V) {
-		c.slip(raw.ClientCAFile.At, raw.ClientCAFile.V+" has a damaged part, which may be a revocation list",
-			"fetch the authorities and their lists again; see: openssl storeutl -noout -text "+raw.ClientCAFile.V)
 		c.cfg.damagedCAs = append(c.cfg.damagedCAs, accepted.Digest(t.ClientCAs))
 	}
 	switch {
@@ -184,7 +184,11 @@ func (f *files) readPEM(t text, file string) (blocks []*pem.Block, ok bool) {
 // warnDamaged warns that a part of the file that t names is left out.
 func (f *files) warnDamaged(t text, msg, remedy string) {
 	f.damaged = append(f.damaged, t.V)
-	f.warn(t.At, msg, remedy)
+	if f.damageAdmits {
+		f.slip(t.At, msg, remedy)
+	} else {
+		f.warn(t.At, msg, remedy)
+	}
 }
 
 func holdsKey(blocks []*pem.Block) bool {

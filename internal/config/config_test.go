@@ -956,9 +956,8 @@ func TestADamagedCertificateIsNamed(t *testing.T) {
 		})
 	}
 	damaged := "# a comment\n" + strings.Replace(good, "\n", " # ours\n", 1)
-	cfg, err := read(damaged + good)
-	if err != nil || len(cfg.Warnings) != 1 || !strings.Contains(cfg.Warnings[0].Msg, "the PEM block on line 2 is damaged") {
-		t.Errorf("beside a good one: %v, %v", cfg, err)
+	if _, err := read(damaged + good); err == nil || !strings.Contains(err.Error(), "the PEM block on line 2 is damaged") {
+		t.Errorf("beside a good one: %v", err)
 	}
 	if _, err := read(damaged); err == nil || !strings.Contains(err.Error(), "the PEM block on line 2 is damaged") {
 		t.Errorf("alone: %v", err)

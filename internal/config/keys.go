@@ -74,6 +74,8 @@ type files struct {
 	expiries   []Expiry // of what was read
 	damaged    []string // files of which a part is unreadable
 	passedOver []string // key files that were tried in vain, once for each try
+
+	damageAdmits bool // the file that is being read may have revocation lists, so a damaged part is a slip
 }
 
 // text reads a text file, whatever its encoding and line ends.
