@@ -13,8 +13,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/accepted"
 )
 
-// Load reads, parses and checks the file at path, and the files that it names, as a reload does. Relative paths start at
-// the file's directory. The error is of type [Errors].
+// Load reads, parses and checks the file at path, and the files that it names, as a reload does. Relative paths start
+// at the file's directory. The error is of type [Errors].
 func Load(path string) (*Config, error) { return LoadView(path, accepted.Saved) }
 
 // LoadView is [Load] with a choice between the operator's draft and what the balancer has accepted.
@@ -129,9 +129,9 @@ func readRecord(home string) (*accepted.Record, error) {
 	return record, nil
 }
 
-// Collect reads the configuration in file and all that it names, with all edits, for the balancer whose own configuration
-// is at home. A relative name that is not found beside file is looked for beside home. The notes say where a file was
-// not taken from the place that its name suggests.
+// Collect reads the configuration in file and all that it names, with all edits, for the balancer whose own
+// configuration is at home. A relative name that is not found beside file is looked for beside home. The notes say
+// where a file was not taken from the place that its name suggests.
 func Collect(file, home string) (b *Bundle, notes []string, err error) {
 	record, err := readRecord(home)
 	if err != nil {
@@ -145,7 +145,8 @@ func Collect(file, home string) (b *Bundle, notes []string, err error) {
 	}
 	source := func(path string) string {
 		if e, _ := reading.Entry(path); e.State == accepted.Behind && isFile(path) {
-			note("%s is older than the applied copy of it, so the copy is taken; before you edit the file, bring it up to date from %s",
+			note("%s is older than the applied copy of it, so the copy is taken; before you edit the file, "+
+				"bring it up to date from %s",
 				path, e.Copy)
 		}
 		return reading.Source(path)

@@ -11,9 +11,9 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/certchain"
 )
 
-// Renewed returns the bundle with the renewals that later has, and the names of those certificates. A renewal is a certificate
-// in the same file that lasts longer, is for all hosts of the old one, and is accepted by its clients. A file that later lacks is
-// read from the disk. Both bundles belong at home.
+// Renewed returns the bundle with the renewals that later has, and the names of those certificates. A renewal is a
+// certificate in the same file that lasts longer, is for all hosts of the old one, and is accepted by its clients. A
+// file that later lacks is read from the disk. Both bundles belong at home.
 func (b *Bundle) Renewed(later *Bundle, home string) (_ *Bundle, renewed []string, err error) {
 	return b.withCertificates(home, func(old chainFile, clients certchain.Clients) map[string]File {
 		if _, inLater := later.Files[old.Name]; inLater {
@@ -23,8 +23,8 @@ func (b *Bundle) Renewed(later *Bundle, home string) (_ *Bundle, renewed []strin
 	})
 }
 
-// WithDraftCertificates returns the bundle with the certificates and their keys that the draft at home has. One that was
-// refused before counts only if it is a renewal, so that it does not hold up the others.
+// WithDraftCertificates returns the bundle with the certificates and their keys that the draft at home has. One that
+// was refused before counts only if it is a renewal, so that it does not hold up the others.
 func (b *Bundle) WithDraftCertificates(home string) (*Bundle, error) {
 	record, err := readRecord(home)
 	if err != nil {
@@ -41,8 +41,8 @@ func (b *Bundle) WithDraftCertificates(home string) (*Bundle, error) {
 	return next, err
 }
 
-// WithDraftFiles returns the bundle with the contents that the draft at home has for some of its files. Each path is that
-// of a file that the bundle names, or of a directory with such files.
+// WithDraftFiles returns the bundle with the contents that the draft at home has for some of its files. Each path is
+// that of a file that the bundle names, or of a directory with such files.
 func (b *Bundle) WithDraftFiles(paths []string, home string) (*Bundle, error) {
 	record, err := readRecord(home)
 	if err != nil {

@@ -16,9 +16,10 @@ import (
 
 const adminTokenKey = "control.admin_token_file"
 
-// WithoutWithdrawn returns the bundle with the admin tokens and the clients' authorities and revocation lists that present
-// has, and the names of those files. A file goes back only if that admits fewer clients. Credentials in the text cannot
-// be carried over, so readmitted describes those that would still work again. Both bundles belong at home.
+// WithoutWithdrawn returns the bundle with the admin tokens and the clients' authorities and revocation lists that
+// present has, and the names of those files. A file goes back only if that admits fewer clients. Credentials in the
+// text cannot be carried over, so readmitted describes those that would still work again. Both bundles belong at
+// home.
 func (b *Bundle) WithoutWithdrawn(present *Bundle, home string) (_ *Bundle, kept, readmitted []string, err error) {
 	old, err := b.Parse(home)
 	if err != nil {

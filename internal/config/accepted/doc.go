@@ -7,7 +7,8 @@
 //	tandem.toml.applied/copies.json   the record
 //	tandem.toml.applied/copies/       the copies, each named by its digest
 //
-// Each file of the draft is in one of four states, and a [View] says in which of them the file is read, and not its copy:
+// Each file of the draft is in one of four states, and a [View] says in which of them the file is read, and not its
+// copy:
 //
 //	state     the file                                 Only   Saved   Draft
 //	Clean     has the contents of its copy             copy   file    file

@@ -2,8 +2,9 @@ package apply
 
 import "github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
 
-// An editor that was left open writes an old text back and leaves no trace of that. So the version that a file is based on is
-// found from its settings: a file that has nothing of what the last versions changed was begun before them.
+// An editor that was left open writes an old text back and leaves no trace of that. So the version that a file is
+// based on is found from its settings: a file that has nothing of what the last versions changed was begun before
+// them.
 
 // maxMisses ends the search after so many versions in a row on which the file is not based.
 const maxMisses = 3
@@ -63,8 +64,8 @@ func findBase(file facts, versions []rollout.Version, read func(rollout.Version)
 	return found
 }
 
-// hasMostOfOne reports whether a file has at least half of the changes of some version, and so was begun after it. A few
-// facts may agree by chance, such as the pool of two new rules.
+// hasMostOfOne reports whether a file has at least half of the changes of some version, and so was begun after it. A
+// few facts may agree by chance, such as the pool of two new rules.
 func hasMostOfOne(has, lacks map[int]int) bool {
 	for version, n := range has {
 		if n >= lacks[version] {

@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"cmp"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
@@ -10,11 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/admin/diagnose"
-	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
-	"github.com/tandem-lb/tandem/internal/sys/plural"
 )
 
 // maxSettle limits the wait for changed health checks and tracks.
@@ -62,7 +58,8 @@ func outlineOf(bundle []byte, path string, o config.Overrides) (*outline, error)
 	}
 	for _, p := range cfg.Pools {
 		c := &p.Check // checks that get no answer follow one another by their timeout
-		out.settle["pool."+p.Name] = max(time.Duration(c.Fall)*max(c.Interval, c.Timeout)+min(c.Interval, c.Timeout), time.Duration(c.Rise)*c.Interval)
+		toFall := time.Duration(c.Fall)*max(c.Interval, c.Timeout) + min(c.Interval, c.Timeout)
+		out.settle["pool."+p.Name] = max(toFall, time.Duration(c.Rise)*c.Interval)
 	}
 	for _, t := range cfg.Tracks {
 		out.settle["track."+t.Name] = time.Duration(t.Fall)*t.Interval + t.Timeout
@@ -128,141 +125,33 @@ type byHandError string
 
 func (e byHandError) Error() string { return string(e) }
 
-// compatible says why a balancer with o and one with next could not work together, as they must while the version is on its
-// way.
+// compatible says why a balancer with o and one with next could not work together, as they must while the version is
+// on its way.
 func (o *outline) compatible(next *outline) error {
 	const byHand = "; change it by hand on each balancer"
 	switch was, is := o.cluster, next.cluster; {
 	case !is.Apply:
-		return byHandError("the new configuration lacks apply = true in [cluster], so it could not be undone; add that line, or turn it off by hand on each balancer")
+		return byHandError("the new configuration lacks apply = true in [cluster], so it could not be undone; " +
+			"add that line, or turn it off by hand on each balancer")
 	case was.AdvertPort != is.AdvertPort:
 		return byHandError("with another advert_port the balancers would not hear each other meanwhile" + byHand)
 	case !was.Voters.Overlaps(is.Voters):
-		return errors.New("the old and the new voters could each elect a balancer meanwhile; add or remove one voter with each apply")
+		return errors.New("the old and the new voters could each elect a balancer meanwhile; " +
+			"add or remove one voter with each apply")
 	case o.socket != next.socket:
 		return byHandError("with another control socket the command would lose the balancer" + byHand)
 	case !hasKey(is.BalancerKeys, was.BalancerKeys[0]) || !hasKey(was.BalancerKeys, is.BalancerKeys[0]):
-		return errors.New("with this balancer key the balancers would not trust each other meanwhile; apply three times: add the new key below the old one, move it to the top, remove the old one")
+		return errors.New("with this balancer key the balancers would not trust each other meanwhile; apply three times: " +
+			"add the new key below the old one, move it to the top, remove the old one")
 	case (len(was.GossipKeys) == 0) != (len(is.GossipKeys) == 0):
 		return byHandError("members with and without a gossip key do not hear each other" + byHand)
 	}
 	for _, v := range next.vips {
-		if i := slices.IndexFunc(o.vips, func(old config.VIP) bool { return old.Address == v.Address }); i >= 0 && o.vips[i].Group != v.Group {
-			return fmt.Errorf("%v moves to another group, so two balancers would hold it meanwhile; remove it first, and add it with a second apply", v.Address)
+		moves := func(old config.VIP) bool { return old.Address == v.Address && old.Group != v.Group }
+		if slices.ContainsFunc(o.vips, moves) {
+			return fmt.Errorf("%v moves to another group, so two balancers would hold it meanwhile; remove it first, "+
+				"and add it with a second apply", v.Address)
 		}
 	}
 	return nil
-}
-
-// openConnections describes the connections that a restart would wait for.
-func openConnections(st *status.Status) (open []string) {
-	for _, f := range st.Frontends {
-		if f.Current > 0 {
-			open = append(open, plural.Count(f.Current, "connection")+" at the frontend "+f.Name)
-		}
-	}
-	for _, g := range st.Groups { // those of an earlier proxy, or those that only the kernel still has
-		if g.Left > 0 && open == nil {
-			open = append(open, plural.Count(g.Left, "connection"))
-		}
-	}
-	return open
-}
-
-// The limits of rollout.Health.Failing.
-const maxFailing, maxFailingPerPool = 200, 10
-
-// failedChecks returns the first backends that are down, but none that only waits for its first check.
-func failedChecks(pools []status.Pool) (all []rollout.FailedCheck) {
-	for _, p := range pools {
-		limit := min(len(all)+maxFailingPerPool, maxFailing)
-		for _, b := range p.Backends {
-			if b.State == status.BackendDown && b.BadChecks > 0 && len(all) < limit {
-				at := cmp.Or(b.Socket, b.Addr.String())
-				all = append(all, rollout.FailedCheck{Pool: p.Name, Backend: at, Why: b.Reason})
-			}
-		}
-	}
-	return all
-}
-
-// isWeightless says whether a pool has backends that are up, but only such with the weight 0.
-func isWeightless(p status.Pool) bool {
-	return p.Up() == 0 && slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.State == status.BackendUp })
-}
-
-// hasReports says whether the keeper and the proxy have both reported. Just after a start the status is young, but empty.
-func hasReports(st *status.Status, o *outline) bool {
-	keeper := len(st.Groups) > 0 || len(o.vips) == 0
-	proxy := len(st.Frontends)+len(st.Pools) > 0 || len(o.pools) == 0
-	return keeper && proxy
-}
-
-// healthOf judges a balancer's status. The configuration o has been in effect for so long, and next is what a start
-// would read.
-func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.Health {
-	h := rollout.Health{Ready: max(st.KeeperAge, st.ProxyAge) < min(age, status.StaleAfter), Spare: true, Lossless: true, Maintenance: !st.Maint.IsZero()}
-	h.Ready = h.Ready && hasReports(st, o)
-	for _, p := range st.Processes {
-		h.Ready = h.Ready && (p.Ready || p.Name != "proxy" || p.Doing == status.ProxyDraining)
-	}
-	for _, g := range st.Groups {
-		h.Ready = h.Ready && g.State != status.GroupInit
-		stays := slices.ContainsFunc(next.vips, func(v config.VIP) bool { return slices.Contains(g.VIPs, v.Address) })
-		if g.State == status.GroupActive && stays { // nobody needs to take over addresses that are removed
-			h.Active, h.Lossless = true, h.Lossless && g.Lossy == ""
-			h.Spare = h.Spare && diagnose.HasSuccessor(diagnose.Alone(st), g.Name)
-		}
-		h.Draining = h.Draining || g.State == status.GroupDraining
-		h.Unfit = cmp.Or(h.Unfit, diagnose.WhyNoSuccessor(diagnose.Alone(st), g.Name))
-		if v := g.Votes; v != nil && len(next.cluster.Voters) > 0 {
-			h.Ready = h.Ready && slices.Contains(v.Ready(), st.Node) // its own voter has started
-			h.Needed = h.Needed || !diagnose.KeepsMajority(v, st.Node)
-		}
-		if g.Blocked != "" {
-			h.Faults = append(h.Faults, "it cannot hold the VIPs of "+g.Name)
-		}
-		h.VIPs = append(h.VIPs, g.VIPs...)
-		if g.Foreign != "" || len(g.Taken) > 0 {
-			h.Faults = append(h.Faults, "another host answers for a VIP of "+g.Name)
-		}
-		if g.ForwardError != "" {
-			h.Faults = append(h.Faults, "it cannot forward packets for "+g.Name)
-		}
-	}
-	h.Open, h.Drain, h.GossipKeys = openConnections(st), o.drain, st.Gossip.Keys.InUse
-	for _, t := range st.Tracks {
-		if t.State != status.TrackUp {
-			h.Faults = append(h.Faults, rollout.FailingTrack(t.Name))
-		}
-	}
-	for _, n := range st.Neighbours {
-		if !n.Up {
-			h.Faults = append(h.Faults, fmt.Sprintf("there is no BGP session with %v", n.Addr))
-		}
-	}
-	h.Failing = failedChecks(st.Pools)
-	empty := map[string]bool{}
-	for _, p := range st.Pools {
-		if p.InMaintenance {
-			h.Closed = append(h.Closed, p.Name)
-		}
-		if isWeightless(p) {
-			h.Weightless = append(h.Weightless, p.Name)
-		}
-		if _, own := o.settle["pool."+p.Name]; own && !slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.State == status.BackendUp }) {
-			if empty[p.Name] = true; !p.InMaintenance { // which would be a new fault after a renaming
-				h.Faults = append(h.Faults, rollout.EmptyPool(p.Name))
-			}
-		}
-	}
-	// A frontend that had backends must not be led to a pool that never had any. A new frontend may wait for its apps.
-	for frontend, pool := range o.pools {
-		if !empty[pool] {
-			h.Serving = append(h.Serving, frontend)
-		} else {
-			h.Unserved = append(h.Unserved, frontend)
-		}
-	}
-	return h
 }

@@ -56,7 +56,8 @@ func Connect(ctx context.Context, socket string, operator rollout.Operator) (*Cl
 		case down != nil:
 			return nil, down
 		case !starting:
-			return nil, fmt.Errorf("%w\nset apply = true in [cluster] of each balancer's file, and run 'tandem reload' there; after an upgrade, restart it", ErrOff)
+			return nil, fmt.Errorf("%w\nset apply = true in [cluster] of each balancer's file, "+
+				"and run 'tandem reload' there; after an upgrade, restart it", ErrOff)
 		case time.Now().After(end):
 			return nil, fmt.Errorf("the balancer's applier does not answer: %w; look at the balancer's log", err)
 		}
@@ -73,7 +74,8 @@ func Connect(ctx context.Context, socket string, operator rollout.Operator) (*Cl
 	return c, err
 }
 
-var errNotRoot = errors.New("only root, or the user that the balancer runs as, may see and change its versions; use sudo")
+var errNotRoot = errors.New("only root, or the user that the balancer runs as, may see and change its versions; " +
+	"use sudo")
 
 // Ledger returns what the balancer on this host has stored.
 func (c *Client) Ledger() (rollout.Response, error) {
@@ -132,7 +134,8 @@ func (c *Client) find() (refusals, doubts error) {
 		switch _, reached := c.addrs[name]; {
 		case reached || name == c.hello.Node:
 		case running[name]:
-			doubts = errors.Join(doubts, fmt.Errorf("%s runs, but does not answer on its TCP port for balancers: %w", name, failed[name]))
+			doubts = errors.Join(doubts, fmt.Errorf("%s runs, but does not answer on its TCP port for balancers: %w",
+				name, failed[name]))
 		default:
 			c.Away = append(c.Away, name)
 		}
@@ -140,8 +143,8 @@ func (c *Client) find() (refusals, doubts error) {
 	return refusals, doubts
 }
 
-// balancersOf returns the balancers' names by their addresses, with "" for agents, and which of them run. Adverts show that
-// sooner and more surely than gossip, but there are none without a VIP.
+// balancersOf returns the balancers' names by their addresses, with "" for agents, and which of them run. Adverts
+// show that sooner and more surely than gossip, but there are none without a VIP.
 func balancersOf(st *status.Status) (names map[netip.Addr]string, running map[string]bool) {
 	names, running = map[netip.Addr]string{}, map[string]bool{}
 	for _, m := range st.Members {

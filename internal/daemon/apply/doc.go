@@ -4,8 +4,8 @@
 // The applier ([Run]) is a child of the keeper that exists only if the configuration says apply = true. It has no
 // capability, but runs as the keeper's user, since it writes the configuration. So the other children cannot reach it:
 // it takes requests from that user on a unix socket beside the control socket, and from other balancers by TLS, with a
-// key that only keepers and appliers can derive. The command ([Connect]) gets that key and the peers' addresses from the
-// local applier, and then talks to each balancer itself.
+// key that only keepers and appliers can derive. The command ([Connect]) gets that key and the peers' addresses from
+// the local applier, and then talks to each balancer itself.
 //
 // What it stores is in one directory beside the configuration:
 //

@@ -19,7 +19,9 @@ type example struct {
 }
 
 // anyRequest has values that rules are unlikely to name.
-var anyRequest = example{host: "unnamed.invalid", method: "GET", path: "/unnamed", source: netip.MustParseAddr("192.0.2.255")}
+var anyRequest = example{
+	host: "unnamed.invalid", method: "GET", path: "/unnamed", source: netip.MustParseAddr("192.0.2.255"),
+}
 
 // maxVariants limits the examples for one condition, since a file may list a million networks.
 const maxVariants = 200
@@ -77,7 +79,8 @@ func methodsOf(r *route.Rule) []string {
 	return r.Methods
 }
 
-// sourcesOf returns an address of each network that fits a rule. If the first address is excluded, it tries the last one.
+// sourcesOf returns an address of each network that fits a rule. If the first address is excluded, it tries the last
+// one.
 func sourcesOf(r *route.Rule) []netip.Addr {
 	excluded := func(a netip.Addr) bool {
 		return slices.ContainsFunc(r.NotSources, func(p netip.Prefix) bool { return p.Contains(a) })
@@ -105,7 +108,8 @@ func firstAddrs(networks []netip.Prefix) (all []netip.Addr) {
 	return all
 }
 
-// vary gives all examples the first value that fits a condition. For each other value it adds a copy of the first example.
+// vary gives all examples the first value that fits a condition. For each other value it adds a copy of the first
+// example.
 func vary[T any](all []example, fitting, excluded []T, set func(*example, T)) []example {
 	if len(fitting) > 0 {
 		for i := range all {
@@ -128,7 +132,10 @@ func hostFor(pattern string) string {
 }
 
 func (e example) request() *route.Request {
-	r := &route.Request{Method: []byte(e.method), Host: []byte(e.host), Path: []byte(e.path), Query: []byte(e.query), Fields: e.headers, Source: e.source}
+	r := &route.Request{
+		Method: []byte(e.method), Host: []byte(e.host), Path: []byte(e.path), Query: []byte(e.query), Fields: e.headers,
+		Source: e.source,
+	}
 	if e.certificate != (route.Certificate{}) {
 		r.Certificate = &e.certificate
 	}

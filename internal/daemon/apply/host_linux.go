@@ -108,7 +108,8 @@ func (p *process) UpdateDraft() error {
 		as := path + accepted.KeptSuffix
 		p.log.Warn("a file with contents that no version has is replaced", "file", path, "kept_as", as)
 		p.keeper.Send(&ipc.VersionEvent{Entry: &status.Entry{
-			Kind: timeline.KindReload, Subject: path, To: "replaced", Detail: "no version has its contents, so they are kept as " + as,
+			Kind: timeline.KindReload, Subject: path, To: "replaced",
+			Detail: "no version has its contents, so they are kept as " + as,
 		}})
 	}
 	return err
@@ -162,7 +163,10 @@ func (p *process) Ask(q rollout.Request) (all []rollout.Response) {
 }
 
 func (p *process) Publish(s rollout.State) {
-	m := ipc.Applied{Status: status.Applied{Version: s.Version, Busy: s.Busy, ConfirmBy: s.ConfirmBy, Trouble: s.Trouble}, Outdated: s.Outdated}
+	m := ipc.Applied{
+		Status:   status.Applied{Version: s.Version, Busy: s.Busy, ConfirmBy: s.ConfirmBy, Trouble: s.Trouble},
+		Outdated: s.Outdated,
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.published != nil && *p.published == m {

@@ -13,8 +13,8 @@ import (
 	"github.com/tandem-lb/tandem/membership"
 )
 
-// Agents and witnesses depend on the keys, and do not go back with a version. So a stored version gets the present key files
-// before it takes effect again.
+// Agents and witnesses depend on the keys, and do not go back with a version. So a stored version gets the present
+// key files before it takes effect again.
 
 // keyFiles are the contents of the key files.
 type keyFiles struct{ gossip, balancer []byte }
@@ -63,8 +63,9 @@ func IsOldGossipFile(keys status.GossipKeys, inFile [][]byte) bool {
 	return len(keys.InUse) > 0 && slices.Equal(keys.InFile, file) && !keys.Fits(file)
 }
 
-// followGossip returns the gossip key file for a balancer that catches up with a peer, which uses the keys peerUses. If the
-// balancer has missed a step of 'tandem keys', it must restart, since only a start takes the keys from the file.
+// followGossip returns the gossip key file for a balancer that catches up with a peer, which uses the keys peerUses.
+// If the balancer has missed a step of 'tandem keys', it must restart, since only a start takes the keys from the
+// file.
 func followGossip(own status.GossipKeys, ownFile, peerFile []byte, peerUses []string) (file []byte, restart bool, err error) {
 	switch offered := fingerprintsIn(peerFile); {
 	case slices.Equal(offered, fingerprintsIn(ownFile)):
@@ -84,7 +85,8 @@ func (o *outline) checkGossip(keys status.GossipKeys, next *outline, restart boo
 		return err
 	}
 	if kept := keys.Kept && o.stateDir == next.stateDir; restart && !kept && len(keys.InUse) > 0 && !keys.Fits(file) {
-		return fmt.Errorf("it must restart, and no state_dir would keep its gossip keys; first put the key %s in place of the old one in %s", keys.InUse[0], next.keyNames.Gossip)
+		return fmt.Errorf("it must restart, and no state_dir would keep its gossip keys; "+
+			"first put the key %s in place of the old one in %s", keys.InUse[0], next.keyNames.Gossip)
 	}
 	return nil
 }
@@ -93,10 +95,11 @@ func hasKey(all [][]byte, key []byte) bool {
 	return slices.ContainsFunc(all, func(k []byte) bool { return bytes.Equal(k, key) })
 }
 
-var errRetired = errors.New("cluster.balancer_key_file: it holds a key that has been replaced and removed; use the present key file, or make a new key with 'tandem keygen'")
+var errRetired = errors.New("cluster.balancer_key_file: it holds a key that has been replaced and removed; " +
+	"use the present key file, or make a new key with 'tandem keygen'")
 
-// balancerKeyStep returns what the change of the balancer keys from was to is does. signed lists the keys that have come
-// first in earlier versions, the oldest first.
+// balancerKeyStep returns what the change of the balancer keys from was to is does. signed lists the keys that have
+// come first in earlier versions, the oldest first.
 func balancerKeyStep(was, is, signed [][]byte) (rollout.KeyStep, error) {
 	age := func(key []byte) int {
 		if i := slices.IndexFunc(signed, func(k []byte) bool { return bytes.Equal(k, key) }); i >= 0 {

@@ -47,7 +47,9 @@ func poolUses(cfg *config.Config) map[string]poolUse {
 	}
 	uses := make(map[string]poolUse, len(cfg.Pools))
 	for _, p := range cfg.Pools {
-		uses[p.Name] = poolUse{static: len(p.Members.Backends) > 0, routed: routed[p.Name], signIn: signIn[p.Name], required: required[p.Name]}
+		uses[p.Name] = poolUse{
+			static: len(p.Members.Backends) > 0, routed: routed[p.Name], signIn: signIn[p.Name], required: required[p.Name],
+		}
 	}
 	return uses
 }

@@ -28,7 +28,8 @@ import (
 )
 
 const (
-	// busyPause is the time between two steps while a version is on its way. An order, or a peer that connects, ends any pause.
+	// busyPause is the time between two steps while a version is on its way. An order, or a peer that connects, ends any
+	// pause.
 	busyPause = 250 * time.Millisecond
 	// maxInbound limits the connections from other hosts.
 	maxInbound = 32
@@ -264,7 +265,8 @@ func (p *process) serve(conn net.Conn, local bool) {
 
 func (p *process) isPeer(addr netip.Addr) bool {
 	start := p.start.Load()
-	return start != nil && slices.ContainsFunc(start.Peers, func(peer netip.AddrPort) bool { return peer.Addr().WithZone("") == addr })
+	hasAddr := func(peer netip.AddrPort) bool { return peer.Addr().WithZone("") == addr }
+	return start != nil && slices.ContainsFunc(start.Peers, hasAddr)
 }
 
 // order sends the keeper a message with a new number, and waits for the outcome.

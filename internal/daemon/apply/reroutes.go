@@ -14,8 +14,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// This file finds the clients that a version sends elsewhere. Rules may be renamed, reordered, split up or removed, so it
-// compares no rules. It asks the old and the new ones where they would send the same examples.
+// This file finds the clients that a version sends elsewhere. Rules may be renamed, reordered, split up or removed,
+// so it compares no rules. It asks the old and the new ones where they would send the same examples.
 
 // maxMatches limits the examples of a frontend, multiplied by its rules. Those of changed rules come first.
 const maxMatches = 20_000_000
@@ -36,7 +36,8 @@ func routingOf(f *settings.Frontend) routing {
 // sharesClients says whether the clients of one frontend would reach the other one.
 func (r *routing) sharesClients(o *routing) bool {
 	a, b := r.Addr(), o.Addr()
-	return a.Port() == b.Port() && r.UDP() == o.UDP() && (settings.Covers(a.Addr(), b.Addr()) || settings.Covers(b.Addr(), a.Addr()))
+	overlap := settings.Covers(a.Addr(), b.Addr()) || settings.Covers(b.Addr(), a.Addr())
+	return overlap && a.Port() == b.Port() && r.UDP() == o.UDP()
 }
 
 // reroutes returns each change of destination once.
@@ -70,12 +71,16 @@ func (r *routing) compareConnections(next *routing, add func(rollout.Reroute)) {
 	for _, byName := range slices.Concat(next.SNI, r.SNI) {
 		name := hostFor(byName[0])
 		add(rollout.Reroute{
-			What: fmt.Sprintf("the server name %s of frontend %s", byName[0], next.Name), From: r.byServerName(name), To: next.byServerName(name),
+			What: fmt.Sprintf("the server name %s of frontend %s", byName[0], next.Name),
+			From: r.byServerName(name), To: next.byServerName(name),
 			Added: !slices.ContainsFunc(r.SNI, func(old [2]string) bool { return old[0] == byName[0] }),
 		})
 	}
 	if r.PlainPool != "" || next.PlainPool != "" {
-		add(rollout.Reroute{What: "frontend " + next.Name, From: r.orOwnPool(r.PlainPool), To: next.orOwnPool(next.PlainPool), Added: r.PlainPool == ""})
+		add(rollout.Reroute{
+			What: "frontend " + next.Name, From: r.orOwnPool(r.PlainPool), To: next.orOwnPool(next.PlainPool),
+			Added: r.PlainPool == "",
+		})
 	}
 }
 
@@ -141,8 +146,8 @@ func (r *routing) conditions() (all []*route.Rule) {
 	return all
 }
 
-// examplesFor yields the examples of two sets of rules. Those that name no host are repeated for each host that has a rule:
-// the first example of each rule, and then its variants.
+// examplesFor yields the examples of two sets of rules. Those that name no host are repeated for each host that has a
+// rule: the first example of each rule, and then its variants.
 func examplesFor(was, next []*route.Rule) iter.Seq[example] {
 	return func(yield func(example) bool) {
 		hosts := map[string]bool{}
@@ -175,7 +180,8 @@ func examplesFor(was, next []*route.Rule) iter.Seq[example] {
 	}
 }
 
-// changedFirst returns the rules that are listed once, and then the others. Names do not count, since they may be numbers.
+// changedFirst returns the rules that are listed once, and then the others. Names do not count, since they may be
+// numbers.
 func changedFirst(rules []*route.Rule) []*route.Rule {
 	var distinct []*route.Rule
 	first, repeated := map[string]*route.Rule{}, map[*route.Rule]int{}

@@ -9,7 +9,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
 )
 
-// Review makes the decisions of a command for which the contents of files count, since package rollout cannot read them.
+// Review makes the decisions of a command for which the contents of files count, since package rollout cannot read
+// them.
 type Review struct {
 	Home       string // the configuration of the balancer on this host
 	Node, User string
@@ -17,8 +18,8 @@ type Review struct {
 	Note       func(string)                     // tells the operator
 }
 
-// Only returns the change for rollout.Coordinator.Amend that takes some files from the draft. Without paths, it takes the
-// certificates.
+// Only returns the change for rollout.Coordinator.Amend that takes some files from the draft. Without paths, it takes
+// the certificates.
 func (r Review) Only(paths []string) func([]byte) ([]byte, string, error) {
 	return func(inEffect []byte) ([]byte, string, error) {
 		b, err := decodeBundle(inEffect)

@@ -99,8 +99,8 @@ func howToMerge(file, base, newer string) string {
 		"if you mean to undo them, use --force", phrase.ForShell(file), phrase.ForShell(base), phrase.ForShell(newer))
 }
 
-// mergeVersions writes the texts of two versions beside the history, and returns the advice for merging them. Texts that
-// an earlier command has left there are removed.
+// mergeVersions writes the texts of two versions beside the history, and returns the advice for merging them. Texts
+// that an earlier command has left there are removed.
 func (r Review) mergeVersions(file string, base, head rollout.Version) string {
 	dir := filepath.Join(config.AppliedDir(r.Home), "merge")
 	err := errors.Join(statefile.MakeDir(config.AppliedDir(r.Home), 0o711), statefile.MakeDir(dir, 0o700),
@@ -112,7 +112,8 @@ func (r Review) mergeVersions(file string, base, head rollout.Version) string {
 	}
 	advice := howToMerge(file, write(base), write(head))
 	if err != nil {
-		return "add what 'tandem history' shows for those versions to the file; their texts could not be written: " + err.Error()
+		return "add what 'tandem history' shows for those versions to the file; " +
+			"their texts could not be written: " + err.Error()
 	}
 	return advice
 }

@@ -44,7 +44,8 @@ func (s store) read() (rollout.Ledger, error) {
 		err = fmt.Errorf("it has format %d, and this Tandem knows %d", l.Format, storeFormat)
 	}
 	if err != nil {
-		return rollout.Ledger{}, fmt.Errorf("%s: %w; move it away, and the balancer takes the history of a peer", s.ledgerFile(), err)
+		return rollout.Ledger{}, fmt.Errorf("%s: %w; move it away, and the balancer takes the history of a peer",
+			s.ledgerFile(), err)
 	}
 	return l.Ledger, nil
 }
@@ -55,9 +56,11 @@ func (s store) writable() error {
 	d, err := statefile.NewDraft(s.path, nil, func(*os.File) error { return nil })
 	switch {
 	case errors.Is(err, syscall.EROFS):
-		return fmt.Errorf("%s is read-only for the balancer; in a container, mount that directory writable; under systemd, give the unit ReadWritePaths=%[1]s", dir)
+		return fmt.Errorf("%s is read-only for the balancer; in a container, mount that directory writable; "+
+			"under systemd, give the unit ReadWritePaths=%[1]s", dir)
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("the balancer may not write in %s; give that directory to the user that it runs as, which has the ID %d", dir, os.Geteuid())
+		return fmt.Errorf("the balancer may not write in %s; give that directory to the user that it runs as, "+
+			"which has the ID %d", dir, os.Geteuid())
 	case err == nil:
 		d.Discard()
 	}
@@ -118,8 +121,8 @@ func decodeBundle(data []byte) (*config.Bundle, error) {
 	return b, json.Unmarshal(data, b)
 }
 
-// Abandon is for a balancer that cannot start with the configuration at path. If that is a version on trial, Abandon puts
-// back the one before it, and returns true. The keys stay as when a running balancer goes back.
+// Abandon is for a balancer that cannot start with the configuration at path. If that is a version on trial, Abandon
+// puts back the one before it, and returns true. The keys stay as when a running balancer goes back.
 func Abandon(path, node string, why error) (bool, error) {
 	s := store{config.Absolute(path)}
 	l, err := s.read()

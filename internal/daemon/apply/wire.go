@@ -54,7 +54,8 @@ func (k keys) tls() (*tls.Config, error) { return keytls.Config(k.Own, k.Known) 
 
 // Why a balancer that answers does not take part.
 var (
-	errOff      = errors.New("its configuration does not allow it; set apply = true in [cluster] there, and run 'tandem reload'")
+	errOff = errors.New("its configuration does not allow it; set apply = true in [cluster] there, " +
+		"and run 'tandem reload'")
 	errStranger = errors.New("another program answers at its port")
 )
 

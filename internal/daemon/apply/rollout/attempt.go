@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -23,7 +22,10 @@ type attempt struct {
 }
 
 func (c *Coordinator) newAttempt(id string, force bool, before, checked answers) *attempt {
-	return &attempt{Coordinator: c, id: id, force: force, before: before, checked: checked, heard: map[string]time.Time{}, sayAt: map[string]time.Time{}}
+	return &attempt{
+		Coordinator: c, id: id, force: force, before: before, checked: checked, heard: map[string]time.Time{},
+		sayAt: map[string]time.Time{},
+	}
 }
 
 // sayWait tells the operator from time to time what holds up the restart of a balancer.
@@ -47,7 +49,8 @@ func (t *attempt) sayWait(node string, w Wait) {
 func (t *attempt) run(o Order, line Line) error {
 	for _, node := range t.Nodes { // always in the same order, so that one of two commands wins
 		was := t.before[node]
-		if _, err := t.call(node, Request{Op: OpBegin, ID: was.Line.Head().ID, Sum: was.InEffect, Bundle: o.Bundle, Line: line, Force: o.Force}); err != nil {
+		begin := Request{Op: OpBegin, ID: was.Line.Head().ID, Sum: was.InEffect, Bundle: o.Bundle, Line: line, Force: o.Force}
+		if _, err := t.call(node, begin); err != nil {
 			return err
 		}
 		t.heard[node] = t.Now()
@@ -82,7 +85,8 @@ func (t *attempt) activate(node, sum string, last bool) error {
 	}
 	expected := was.Health.withEmptyPools(report.harmlessPools(was.Health))
 	settle := report.Settle
-	if !last && t.onlyRepairs(report.Awaited) { // clients wait for the repair, and the last balancer shows whether it works
+	// Clients wait for a repair, and the last balancer shows whether it works.
+	if !last && t.onlyRepairs(report.Awaited) {
 		settle = 0
 	}
 	var loaded, since time.Time // in effect; and ready, too
@@ -129,7 +133,8 @@ func (t *attempt) activate(node, sum string, last bool) error {
 	}
 }
 
-// onlyRepairs says whether all balancers have each of these faults already, so that the changed checks can break nothing.
+// onlyRepairs says whether all balancers have each of these faults already, so that the changed checks can break
+// nothing.
 func (t *attempt) onlyRepairs(awaited []string) bool {
 	for _, a := range t.before {
 		if slices.ContainsFunc(awaited, func(fault string) bool { return !slices.Contains(a.Health.Faults, fault) }) {
@@ -157,13 +162,14 @@ func (e *UnhealthyError) Error() string {
 func (t *attempt) noteEmptyPools(pools []string, h Health) {
 	for _, name := range pools {
 		if h.isEmpty(name) {
-			t.Note(fmt.Sprintf("requests for the new pool %s fail until an app joins it: sudo tandem init --invite --pool %[1]s --app-port PORT", name))
+			t.Note(fmt.Sprintf("requests for the new pool %s fail until an app joins it: "+
+				"sudo tandem init --invite --pool %[1]s --app-port PORT", name))
 		}
 	}
 }
 
-// poll tells all balancers that the coordinator is still there, and returns the answer of one. The error says that one of
-// them has given up, or is gone.
+// poll tells all balancers that the coordinator is still there, and returns the answer of one. The error says that
+// one of them has given up, or is gone.
 func (t *attempt) poll(of string, restarts bool) (wanted Response, _ error) {
 	for _, node := range t.Nodes {
 		limit := silenceLimit
@@ -185,59 +191,4 @@ func (t *attempt) poll(of string, restarts bool) (wanted Response, _ error) {
 		}
 	}
 	return wanted, nil
-}
-
-const allBack = "all balancers have the configuration that they had before"
-
-// undo drops the trial everywhere, waits until the balancers have gone back, and says how that has ended.
-func (t *attempt) undo(why string) string {
-	left, heard, end := map[string]bool{}, map[string]time.Time{}, t.Now()
-	for node := range t.before {
-		left[node], heard[node], end = true, t.Now(), end.Add(stepLimit+t.checked[node].Report.Drain)
-	}
-	var notes []string
-	back := map[string]bool{}
-	restarts, readyAt := map[string]bool{}, map[string]time.Time{}
-	for len(left) > 0 {
-		for _, node := range slices.Sorted(maps.Keys(left)) {
-			a, err := t.Call(node, Request{Op: OpAbort, ID: t.id, Why: why, Health: true})
-			if err == nil {
-				back[node] = a.InEffect == t.before[node].InEffect || a.Dropped.ID == t.id && a.InEffect == a.Dropped.Back
-			}
-			switch silent := t.Now().Sub(heard[node]); {
-			case err != nil && silent > restartSilence, err != nil && silent > silenceLimit && !restarts[node]:
-				notes = append(notes, node+" goes back by itself when it returns")
-			case err != nil:
-				continue
-			case a.Error != "":
-				notes = append(notes, node+": "+a.Error)
-			case a.Dropped.ID != t.id: // it has never begun
-			case a.Want != nil || !a.Health.Ready && t.checked[node].Report.Restart:
-				heard[node], restarts[node] = t.Now(), t.checked[node].Report.Restart
-				t.sayWait(node, a.Wait)
-				continue
-			case !back[node]:
-				notes = append(notes, node+" could not go back; 'tandem status' says why")
-			case restarts[node] && len(a.Health.faultsSince(t.before[node].Health)) > 0:
-				heard[node], readyAt[node] = t.Now(), cmp.Or(readyAt[node], t.Now())
-				if t.Now().Sub(readyAt[node]) <= restartWarmup {
-					continue
-				}
-				t.Say(node + ": has gone back, but " + strings.Join(a.Health.faultsSince(t.before[node].Health), "; "))
-			}
-			delete(left, node)
-		}
-		if len(left) > 0 && (t.Now().After(end) || t.Sleep(pollInterval) != nil) {
-			nodes := slices.Sorted(maps.Keys(left))
-			notes = append(notes, "going back is still under way on "+strings.Join(nodes, ", "))
-			if nodes = slices.DeleteFunc(nodes, func(node string) bool { return back[node] }); len(nodes) > 0 {
-				notes = append(notes, "all or part of it is still in effect on "+strings.Join(nodes, ", ")+", and 'tandem status' names the differences")
-			}
-			break
-		}
-	}
-	if len(notes) == 0 {
-		return allBack
-	}
-	return "the new version is given up; " + strings.Join(notes, "; ")
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 )
@@ -16,8 +15,8 @@ const (
 	restartSilence = 45 * time.Second
 	// stepLimit is the time for one balancer to put files into effect, without the wait for its connections.
 	stepLimit = 2 * time.Minute
-	// reloadWarmup and restartWarmup are how long a balancer may then have new faults. After a restart it must find its apps
-	// again.
+	// reloadWarmup and restartWarmup are how long a balancer may then have new faults. After a restart it must find its
+	// apps again.
 	reloadWarmup  = 8 * time.Second
 	restartWarmup = 30 * time.Second
 	// A wait is shown when it has lasted for sayWaitAfter, and again after each sayWaitEvery.
@@ -233,92 +232,6 @@ func (c *Coordinator) allHave(all answers, sum string) bool {
 	return head.Sum == sum
 }
 
-// show tells the operator what changes: once, if it is the same everywhere.
-func (c *Coordinator) show(before, checked answers, sum string) (r Result) {
-	alike := true
-	for _, node := range c.Nodes {
-		report, was := checked[node].Report, before[node]
-		p := Plan{Node: node, Changes: append([]string{}, report.Changes...), Restart: report.Restart, headings: report.Headings}
-		if len(p.Changes) == 0 && was.InEffect != sum {
-			p.Changes = []string{"~ comments, layout, or the settings of other balancers"}
-			p.headings = p.Changes
-		}
-		r.Balancers, r.Changed = append(r.Balancers, p), r.Changed || was.InEffect != sum
-		alike = alike && slices.Equal(p.Changes, r.Balancers[0].Changes)
-	}
-	for _, p := range r.Balancers {
-		prefix := p.Node + ": "
-		if alike {
-			prefix = ""
-		}
-		for _, change := range p.Changes {
-			c.Say(prefix + change)
-		}
-		if alike {
-			break
-		}
-	}
-	return r
-}
-
-// nextLine returns the line that all balancers have after the commit. If the files in effect here are not the newest
-// version, they become one first, so that a rollback can return to them.
-func (c *Coordinator) nextLine(all answers, r Result, o Order) Line {
-	own := all[c.Self]
-	line, number := own.Line, 0
-	for _, node := range c.Nodes {
-		if other := all[node].Line; line.Behind(other) {
-			line = other
-		}
-	}
-	for _, node := range c.Nodes {
-		line, number = line.overruling(all[node].Line), max(number, all[node].Line.Head().Number)
-	}
-	add := func(v Version, diff Report) {
-		number++
-		v.Number, v.Time, v.Node = number, c.Now().UTC().Truncate(time.Second), c.Self
-		v.Changes, v.Headings = abridge(diff.Changes), abridge(diff.Headings)
-		line = line.with(v)
-	}
-	// byHand returns how the files in effect differ from the newest version, if that can still be told.
-	byHand := func() Report {
-		files, err := c.call(c.Self, Request{Op: OpFetch, Sum: own.InEffect})
-		if err != nil || line.Head().Sum == "" {
-			return Report{}
-		}
-		a, _ := c.call(c.Self, Request{Op: OpCheck, Sum: line.Head().Sum, Bundle: files.Bundle})
-		return a.Report
-	}
-	var diff Report
-	switch {
-	case own.InEffect == line.Head().Sum:
-	case own.InEffect == o.Sum:
-		diff = byHand()
-	default:
-		add(Version{ID: o.ID + "-found", Sum: own.InEffect, Note: "found in effect"}, byHand())
-	}
-	for _, p := range r.Balancers {
-		diff.Changes, diff.Headings = append(diff.Changes, p.Changes...), append(diff.Headings, p.headings...)
-	}
-	add(Version{ID: o.ID, Sum: o.Sum, User: o.User, Note: o.Note, File: o.File, Rollback: o.Rollback}, diff)
-	return line
-}
-
-// abridge returns the first maxChanges different lines, and a last one that counts the others.
-func abridge(lines []string) (short []string) {
-	seen := map[string]bool{}
-	for _, line := range lines {
-		if !seen[line] && len(short) < maxChanges {
-			short = append(short, line)
-		}
-		seen[line] = true
-	}
-	if more := len(seen) - maxChanges; more > 0 {
-		short = append(short, fmt.Sprintf("and %d more", more))
-	}
-	return short
-}
-
 // commit decides for a version. One balancer that stores the decision is enough, since the others follow it.
 func (c *Coordinator) commit(v Version) (message string, err error) {
 	var done, missing []string
@@ -331,7 +244,8 @@ func (c *Coordinator) commit(v Version) (message string, err error) {
 		}
 	}
 	if len(done) == 0 {
-		return "", fmt.Errorf("%w\nno balancer has confirmed version %d; they will agree on it or on the one before, and 'tandem history' shows which", errors.Join(errs...), v.Number)
+		return "", fmt.Errorf("%w\nno balancer has confirmed version %d; they will agree on it or on the one before, "+
+			"and 'tandem history' shows which", errors.Join(errs...), v.Number)
 	}
 	message = fmt.Sprintf("version %d is in effect on %s", v.Number, strings.Join(done, ", "))
 	if len(missing) > 0 {
@@ -354,10 +268,13 @@ func (c *Coordinator) waiting() (*Trial, answers, error) {
 // Confirm commits the version that waits for it.
 func (c *Coordinator) Confirm() (Result, error) {
 	t, all, err := c.waiting()
-	switch dropped := all[c.Self].Dropped; {
+	own := all[c.Self]
+	dropped := own.Dropped
+	droppedLast := dropped.At.After(own.Line.Head().Time) && !own.Line.Has(dropped.ID)
+	switch {
 	case err != nil:
 		return Result{}, err
-	case t == nil && dropped.ID != "" && dropped.At.After(all[c.Self].Line.Head().Time) && !all[c.Self].Line.Has(dropped.ID):
+	case t == nil && droppedLast:
 		return Result{}, fmt.Errorf("no version waits for a confirmation; the last one was given up: %s", dropped.Why)
 	case t == nil:
 		return Result{}, errors.New("no version waits for a confirmation")

@@ -42,7 +42,8 @@ func (n *Node) judge(peers []Response) (s State, lead *Response) {
 	v := lead.Line.Head()
 	s.Outdated = lacks(v)
 	if n.changedByHand(l.Line, lead) {
-		s.Trouble = fmt.Sprintf("%s lacks version %d of the configuration, and does not fetch it since its own was changed by hand",
+		s.Trouble = fmt.Sprintf("%s lacks version %d of the configuration, "+
+			"and does not fetch it since its own was changed by hand",
 			n.name, v.Number)
 		return s, nil
 	}

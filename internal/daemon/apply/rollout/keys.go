@@ -8,12 +8,13 @@ import (
 
 // Keys is the part of a [Host] that keeps the cluster's keys from going back with a version.
 type Keys interface {
-	// WithKeys returns a bundle with this balancer's present gossip key file, and if asked with its balancer key file, too.
+	// WithKeys returns a bundle with this balancer's present gossip key file, and if asked with its balancer key file,
+	// too.
 	WithKeys(bundle []byte, balancerKey bool) (_ []byte, sum string, err error)
 	// OnlyKeysDiffer says whether the stored files with this sum are those in effect, apart from the key files.
 	OnlyKeysDiffer(sum string) bool
-	// CatchUp returns a version with the keys of a peer, or says why this machine cannot use that. The peer has peerBundle in
-	// effect, and uses these gossip keys. restart says that a reload would not bring the keys into use.
+	// CatchUp returns a version with the keys of a peer, or says why this machine cannot use that. The peer has
+	// peerBundle in effect, and uses these gossip keys. restart says that a reload would not bring the keys into use.
 	CatchUp(bundle, peerBundle []byte, peerUses []string) (_ []byte, restart bool, err error)
 }
 
@@ -27,8 +28,8 @@ const (
 	OldKeySigns KeyStep = "old key signs"
 )
 
-// keepKeys gives the way back from a dropped trial the present keys. The balancer keys of a trial count once all balancers have
-// served with them; before that they may be what has failed.
+// keepKeys gives the way back from a dropped trial the present keys. The balancer keys of a trial count once all
+// balancers have served with them; before that they may be what has failed.
 func (n *Node) keepKeys(l *Ledger, dropped *Trial) {
 	files, err := n.host.Bundle(l.Want.Sum)
 	if err != nil {
@@ -49,7 +50,8 @@ type comparison struct {
 	onlyKeys       bool
 }
 
-// otherKeys says whether the files in effect are the newest version of a line with other keys. That is no change by hand.
+// otherKeys says whether the files in effect are the newest version of a line with other keys. That is no change by
+// hand.
 func (n *Node) otherKeys(l Line, inEffect string) bool {
 	c, head := n.compared.Load(), l.Head().Sum
 	if c == nil || c.head != head || c.inEffect != inEffect {
@@ -64,9 +66,11 @@ func (c *Coordinator) keyObjection(checked answers) error {
 	for _, node := range c.Nodes {
 		switch step := checked[node].Report.Keys; {
 		case step == OldKeySigns:
-			return errors.New("the balancer key that is being replaced would come first again; use the present key file, or --force to give the replacement up")
+			return errors.New("the balancer key that is being replaced would come first again; use the present key file, " +
+				"or --force to give the replacement up")
 		case step == NewKeySigns && len(c.Away) > 0:
-			return fmt.Errorf("another balancer key would come first while a balancer is away (%s), which could then return as a stranger and hold the VIP, too\n"+
+			return fmt.Errorf("another balancer key would come first while a balancer is away (%s), "+
+				"which could then return as a stranger and hold the VIP, too\n"+
 				"bring it back first; or use --force, and copy the key file to it before it starts", strings.Join(c.Away, ", "))
 		}
 	}

@@ -41,7 +41,8 @@ func (h Health) downIn(pools, excused []string) []string {
 	return slices.DeleteFunc(slices.Clone(pools), func(pool string) bool { return !h.isDown(pool) || slices.Contains(excused, pool) })
 }
 
-// lossAt returns how many clients fail at a destination, and a pool that is the cause. The excused pools count as serving.
+// lossAt returns how many clients fail at a destination, and a pool that is the cause. The excused pools count as
+// serving.
 func (h Health) lossAt(d Destination, excused []string) (_ loss, cause string) {
 	signIn, down := h.downIn(d.SignIn, excused), h.downIn(d.Pools, excused)
 	switch {
@@ -71,8 +72,8 @@ func (h Health) describe(r Reroute, pool string) string {
 	return fmt.Sprintf("%s leads to the pool %s, which %s", r.What, pool, state)
 }
 
-// worseRoutes describes the first routes of a report whose clients fare worse with h than they did before. The excused pools
-// count as serving, and so does a pool for new apps on a route that is new.
+// worseRoutes describes the first routes of a report whose clients fare worse with h than they did before. The
+// excused pools count as serving, and so does a pool for new apps on a route that is new.
 func (h Health) worseRoutes(before Health, report Report, excused []string) (all []string) {
 	withNew := slices.Concat(excused, report.NewPools)
 	for _, r := range report.Reroutes {
@@ -88,8 +89,8 @@ func (h Health) worseRoutes(before Health, report Report, excused []string) (all
 	return all
 }
 
-// harmlessPools returns the pools that may be empty with a version: those that wait for apps or go out of use, and new ones
-// whose clients all failed before, as after the renaming of a pool that is down.
+// harmlessPools returns the pools that may be empty with a version: those that wait for apps or go out of use, and
+// new ones whose clients all failed before, as after the renaming of a pool that is down.
 func (r Report) harmlessPools(before Health) []string {
 	hurts := map[string]bool{}
 	for _, route := range r.Reroutes {
@@ -107,8 +108,9 @@ func (r Report) harmlessPools(before Health) []string {
 	return pools
 }
 
-// deadEnds refuses to send clients that are served to a pool that is known to be down. A pool that the version changes may
-// recover with it, so it is judged only when the version is in effect. Routes that harm nobody get a note.
+// deadEnds refuses to send clients that are served to a pool that is known to be down. A pool that the version
+// changes may recover with it, so it is judged only when the version is in effect. Routes that harm nobody get a
+// note.
 func (c *Coordinator) deadEnds(before, checked answers, o Order) error {
 	var refusals, notes []string
 	for _, node := range c.Nodes {
@@ -127,7 +129,8 @@ func (c *Coordinator) deadEnds(before, checked answers, o Order) error {
 		}
 	}
 	if len(refusals) > 0 && !o.Force {
-		return errors.New(strings.Join(refusals, "\n") + "\nits clients would fail; 'tandem backends' shows why the pool is down, and --force applies the change anyway")
+		return errors.New(strings.Join(refusals, "\n") + "\nits clients would fail; " +
+			"'tandem backends' shows why the pool is down, and --force applies the change anyway")
 	}
 	for _, note := range notes {
 		c.Note(note)

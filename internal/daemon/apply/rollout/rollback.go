@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Rollback applies an earlier version again, as a new one. Number 0 undoes the version that waits for a confirmation, or
-// else the last apply or reload. o has no files.
+// Rollback applies an earlier version again, as a new one. Number 0 undoes the version that waits for a confirmation,
+// or else the last apply or reload. o has no files.
 func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 	t, all, err := c.waiting()
 	moving := all.moving()
@@ -23,8 +23,10 @@ func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 		return Result{}, err
 	}
 	own := all[c.Self]
-	if t == nil && number == 0 && moving != nil && !own.Line.Has(moving.ID) { // the operator has most likely meant that one
-		return Result{}, fmt.Errorf("version %d was being undone already, and that is done now; run the command again to undo the change before it, too", moving.Number)
+	undoneMeanwhile := moving != nil && !own.Line.Has(moving.ID)
+	if t == nil && number == 0 && undoneMeanwhile { // the operator has most likely meant that one
+		return Result{}, fmt.Errorf("version %d was being undone already, and that is done now; "+
+			"run the command again to undo the change before it, too", moving.Number)
 	}
 	current, present, err := c.fetch(Request{Op: OpFetch, Sum: own.InEffect, Keys: true})
 	if err != nil {
@@ -53,7 +55,8 @@ func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 	return c.Apply(back)
 }
 
-// nothingToUndo explains a rollback that would keep all of the last change, and names the version to go back to instead.
+// nothingToUndo explains a rollback that would keep all of the last change, and names the version to go back to
+// instead.
 func (c *Coordinator) nothingToUndo(stays Restored, earlier []Version, current []byte, present string, o Order) error {
 	why := fmt.Sprintf("the last change has only %s, which a rollback keeps", stays.kinds())
 	if stays.Certificates != nil {
@@ -100,7 +103,8 @@ func (c *Coordinator) beforeLastChange(all answers) (int, error) {
 	byHand := func(a Response) bool {
 		return newest >= 0 && a.Line.Head().ID == head.ID && a.atRest() && !a.HasNewest()
 	}
-	explicit := fmt.Sprintf("'tandem rollback %d' there undoes all edits since that version\nnothing has changed", head.Number)
+	explicit := fmt.Sprintf("'tandem rollback %d' there undoes all edits since that version\nnothing has changed",
+		head.Number)
 	for _, node := range c.Nodes {
 		if a := all[node]; byHand(a) && a.InEffect != own.InEffect {
 			return 0, fmt.Errorf("%s was changed by hand after version %d; %s", node, head.Number, explicit)
@@ -166,7 +170,8 @@ func (c *Coordinator) sayKept(r Restored) {
 		c.Note("the keys have changed since, and stay as they are")
 	}
 	for _, name := range r.Certificates {
-		c.Note("the certificate in " + name + " has been renewed since, and stays; --old-certificates goes back to the old one")
+		c.Note("the certificate in " + name + " has been renewed since, and stays; " +
+			"--old-certificates goes back to the old one")
 	}
 	for _, name := range r.Credentials {
 		c.Note("the credentials in " + name + " have changed since, and stay; --old-credentials goes back to the old ones")
@@ -218,7 +223,8 @@ func (c *Coordinator) giveUp(t *Trial, all answers, o Order) (Result, error) {
 		failed = fmt.Errorf("%w\n--force goes back all the same", failed)
 	}
 	if err := cmp.Or(failed, c.harm(all, checked, r)); err != nil && !o.Force {
-		return r, fmt.Errorf("%w\nnothing has changed, and version %d is still undone when its time to confirm is over", err, number)
+		return r, fmt.Errorf("%w\nnothing has changed, and version %d is still undone when its time to confirm is over",
+			err, number)
 	}
 	if c.sayEdits(checked); o.DryRun {
 		r.Message = fmt.Sprintf("this would undo version %d, which is not confirmed; nothing has changed", number)

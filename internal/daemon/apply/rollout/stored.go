@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// UnmarshalJSON also reads a version that an earlier build has stored or passed on, in which only the note marks a rollback.
+// UnmarshalJSON also reads a version that an earlier build has stored or passed on, in which only the note marks a
+// rollback.
 func (v *Version) UnmarshalJSON(b []byte) error {
 	type plain Version
 	err := json.Unmarshal(b, (*plain)(v))

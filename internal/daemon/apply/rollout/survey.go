@@ -5,10 +5,12 @@ import (
 	"time"
 )
 
-// busyWait is how long a command waits for balancers that are still changing their configuration, unless one of them restarts.
+// busyWait is how long a command waits for balancers that are still changing their configuration, unless one of them
+// restarts.
 const busyWait = 30 * time.Second
 
-// survey returns how the balancers stand, once none of them is changing its configuration. It waits for each restart to end.
+// survey returns how the balancers stand, once none of them is changing its configuration. It waits for each restart
+// to end.
 func (c *Coordinator) survey(o Order) (answers, error) {
 	start, said, waits := c.Now(), false, c.newAttempt("", false, nil, nil)
 	end, restarts := start.Add(busyWait), map[string]*restartWait{}
@@ -20,7 +22,8 @@ func (c *Coordinator) survey(o Order) (answers, error) {
 		for _, node := range c.Nodes {
 			a, now := all[node], c.Now()
 			if a.Trial.Held() {
-				return nil, fmt.Errorf("version %d waits for its confirmation; first run 'tandem confirm' or 'tandem rollback'", a.Trial.Line.Head().Number)
+				return nil, fmt.Errorf("version %d waits for its confirmation; first run 'tandem confirm' or 'tandem rollback'",
+					a.Trial.Line.Head().Number)
 			}
 			if a.atRest() {
 				continue

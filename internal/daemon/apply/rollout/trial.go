@@ -90,7 +90,8 @@ func lateOrder(l *Ledger, q Request) error {
 	return errors.New("it does not know the version")
 }
 
-// reconcile ends the trial if it is decided. Without a trial, it takes over the line of a peer that uses the same files.
+// reconcile ends the trial if it is decided. Without a trial, it takes over the line of a peer that uses the same
+// files.
 func (n *Node) reconcile(l *Ledger, peers []Response) {
 	t := l.Trial
 	switch {
