@@ -98,12 +98,13 @@ Every balancer needs apply = true in [cluster]. 'tandem init' sets this.`,
 			}
 			return a.run(cmd, true, func(client *apply.Client, c *rollout.Coordinator) (rollout.Result, error) {
 				file := cmp.Or(strings.Join(args, ""), client.File)
-				if len(only) == 0 && !(isRenewal && config.Absolute(file) == client.File) {
-					return a.file(c, file, client.File)
+				switch undone := a.review(c, client.File).UndoneText(); {
+				case len(only) > 0 || isRenewal && config.Absolute(file) == client.File:
+					return a.only(c, only, client.File)
+				case undone != "" && len(args) == 0 && !a.order.Force:
+					return a.allButText(c, client.File, undone)
 				}
-				review := a.review(c, client.File)
-				a.order.Review = review.Stale("", a.order.Force)
-				return offerForce(c.Amend(a.order, review.Only(only)))
+				return a.file(c, file, client.File)
 			})
 		},
 	}
@@ -127,6 +128,32 @@ func (a *applying) file(c *rollout.Coordinator, file, home string) (rollout.Resu
 	a.order.Sum, a.order.File = b.Sum(), config.Absolute(file)
 	a.order.Review = a.review(c, home).Stale(a.order.File, a.order.Force)
 	return offerForce(c.Apply(a.order))
+}
+
+// only applies some files of the draft at home, and none of its other edits. Without paths, those are the certificates.
+func (a *applying) only(c *rollout.Coordinator, paths []string, home string) (rollout.Result, error) {
+	amendment := &apply.Only{Home: home, Paths: paths}
+	a.order.Review = a.review(c, home).Stale("", a.order.Force)
+	r, err := offerForce(c.Amend(a.order, amendment))
+	if err == nil && amendment.LeftOut != nil {
+		a.Say(r.Message)
+		err = fmt.Errorf("the certificate in %s cannot be used, so the old one stays; 'tandem apply --dry-run' says why",
+			strings.Join(amendment.LeftOut, ", "))
+	}
+	return r, err
+}
+
+// allButText applies the files that the configuration names, but not its text, which has failed as it is. Otherwise a
+// script that applies a list every night would try that text on the clients each time.
+func (a *applying) allButText(c *rollout.Coordinator, home, failure string) (rollout.Result, error) {
+	leftOut := fmt.Sprintf("%s is left out, since it was undone and has not been saved since: %s\n"+
+		"to try it again: sudo tandem apply %s", home, failure, phrase.ForShell(home))
+	r, err := a.only(c, []string{"/"}, home)
+	if err == nil && !r.Changed {
+		return r, errors.New(leftOut)
+	}
+	a.Note(leftOut)
+	return r, err
 }
 
 // offerForce completes the error of a version with which a balancer has served worse.

@@ -27,9 +27,6 @@ type Config struct {
 	Ignored []accepted.Entry `json:"-"`
 	// HasFallback says that it has read edits, and that there is an accepted configuration without them.
 	HasFallback bool `json:"-"`
-	// OfAnotherSite says that this is the accepted configuration, and that the draft has none of its balancer keys. The
-	// machine is a clone then, and must not fall back into the site that it was copied from.
-	OfAnotherSite bool `json:"-"`
 	// Node has the settings of this machine only. [Config.Apply] sets it.
 	Node Node
 	// Nodes holds the file's [node.NAME] tables, by name.

@@ -16,11 +16,12 @@ type networkFile struct {
 	Name     string
 	Networks int
 	Wide     []netip.Prefix // see isWide
-	Ended    bool           // its last line has a line end
+	Ended    bool           // it is not blank, and its last line has a line end
 }
 
 func outlineOfNetworks(name string, data []byte, networks []netip.Prefix) networkFile {
-	f := networkFile{Name: name, Networks: len(networks), Ended: bytes.HasSuffix(data, []byte("\n"))}
+	f := networkFile{Name: name, Networks: len(networks)}
+	f.Ended = bytes.HasSuffix(data, []byte("\n")) && len(bytes.TrimSpace(data)) > 0
 	for _, p := range networks {
 		if isWide(p) && !slices.Contains(f.Wide, p) {
 			f.Wide = append(f.Wide, p)
@@ -48,7 +49,7 @@ func (s *Summary) CutLists(next *Summary) (all []string) {
 
 func (f networkFile) signOfCut(next networkFile) string {
 	switch wide := slices.IndexFunc(next.Wide, func(p netip.Prefix) bool { return !slices.Contains(f.Wide, p) }); {
-	case next.Networks == 0 && f.Networks > 0:
+	case next.Networks == 0 && f.Networks > 0 && !next.Ended: // a line with a comment says that it is meant
 		return "it has lost all its networks"
 	case wide >= 0:
 		return fmt.Sprintf("it now has the very large network %v", next.Wide[wide])

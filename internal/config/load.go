@@ -1,7 +1,6 @@
 package config
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -23,7 +22,10 @@ func LoadView(path string, view accepted.View) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	reading := record.Look(view)
+	return load(path, record, record.Look(view))
+}
+
+func load(path string, record *accepted.Record, reading accepted.Reading) (*Config, error) {
 	text, err := readMain(path, reading.Source(Absolute(path)))
 	if err != nil {
 		return nil, err
@@ -41,11 +43,6 @@ func LoadView(path string, view accepted.View) (*Config, error) {
 		return nil, err
 	}
 	cfg.Files, cfg.HasFallback = append(files, record.Path()), reading.HasFallback()
-	if view == accepted.Only && cfg.Cluster.Apply {
-		keys := KeysIn(KeyFileOnDisk(path, cfg.KeyFiles().Balancer))
-		isOwn := func(key []byte) bool { return !hasOthers([][]byte{key}, cfg.Cluster.BalancerKeys, bytes.Equal) }
-		cfg.OfAnotherSite = keys != nil && !slices.ContainsFunc(keys, isOwn)
-	}
 	for _, e := range reading.Entries {
 		if e.IsEdit() && !reading.Takes(e) {
 			cfg.Ignored = append(cfg.Ignored, e)
@@ -71,42 +68,6 @@ func readerFor(reading accepted.Reading, home string) func(name string) ([]byte,
 		}
 		return readKeyFile(reading.Source(path))
 	}
-}
-
-// LoadForStart returns the configuration that a balancer starts with. If the operator's edits cannot be used, that is
-// the accepted one, with a warning.
-func LoadForStart(path string, view accepted.View, o Overrides) (*Config, error) {
-	load := func(view accepted.View) (*Config, error) {
-		cfg, err := LoadView(path, view)
-		if err != nil {
-			return nil, err
-		}
-		return cfg, cfg.Apply(o)
-	}
-	cfg, refusal := load(view)
-	if refusal == nil && !cfg.HasFallback {
-		return cfg, nil
-	}
-	fallback, err := load(accepted.Only)
-	if err != nil || fallback.OfAnotherSite {
-		if cfg != nil {
-			cfg.HasFallback = false
-		}
-		return cfg, refusal
-	}
-	if refusal == nil {
-		for _, why := range fallback.Summary().CutLists(cfg.Summary()) {
-			refusal = errors.Join(refusal, errors.New(why))
-		}
-	}
-	if refusal == nil {
-		return cfg, nil
-	}
-	fallback.Warnings = append(fallback.Warnings, &Error{
-		File: path, Msg: "the edits on disk are refused, so the last accepted configuration is used: " + FirstLine(refusal),
-		Remedy: "correct them, and run 'tandem apply'",
-	})
-	return fallback, nil
 }
 
 // ForgetAccepted is for a balancer that runs without apply = true: see [accepted.Record.Forget].

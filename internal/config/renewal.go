@@ -1,9 +1,11 @@
 package config
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 
@@ -24,21 +26,27 @@ func (b *Bundle) Renewed(later *Bundle, home string) (_ *Bundle, renewed []strin
 }
 
 // WithDraftCertificates returns the bundle with the certificates and their keys that the draft at home has. One that
-// was refused before counts only if it is a renewal, so that it does not hold up the others.
-func (b *Bundle) WithDraftCertificates(home string) (*Bundle, error) {
+// cannot be used must not hold up the others, so it is left out and named. So is one that was refused before, unless it
+// is a renewal.
+func (b *Bundle) WithDraftCertificates(home string) (_ *Bundle, leftOut []string, _ error) {
 	record, err := readRecord(home)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	saved, draft := readerFor(record.Look(accepted.Saved), home), readerFor(record.Look(accepted.Draft), home)
 	next, _, err := b.withCertificates(home, func(old chainFile, clients certchain.Clients) map[string]File {
 		if parts := old.renewal(clients, draft); parts != nil {
 			return parts
 		}
-		_, parts := readChain(old.Name, saved)
+		chain, parts := readChain(old.Name, saved)
+		drafted, _ := readChain(old.Name, draft)
+		if isAll := drafted != nil && slices.EqualFunc(chain, drafted, (*x509.Certificate).Equal); !isAll {
+			leftOut = append(leftOut, old.Name)
+		}
 		return parts
 	})
-	return next, err
+	slices.Sort(leftOut)
+	return next, slices.Compact(leftOut), err
 }
 
 // WithDraftFiles returns the bundle with the contents that the draft at home has for some of its files. Each path is
@@ -48,8 +56,13 @@ func (b *Bundle) WithDraftFiles(paths []string, home string) (*Bundle, error) {
 	if err != nil {
 		return nil, err
 	}
-	isIn := func(name, path string) bool { return strings.HasPrefix(Resolve(home, name)+"/", Absolute(path)+"/") }
+	isIn := func(name, path string) bool {
+		return strings.HasPrefix(Resolve(home, name)+"/", strings.TrimSuffix(Absolute(path), "/")+"/")
+	}
 	for _, path := range paths {
+		if _, err := os.Stat(path); err != nil {
+			return nil, err
+		}
 		if !slices.ContainsFunc(slices.Collect(maps.Keys(b.Files)), func(name string) bool { return isIn(name, path) }) {
 			return nil, fmt.Errorf("the configuration in effect does not name %s", Absolute(path))
 		}

@@ -84,9 +84,9 @@ func TestEachViewHasItsEdits(t *testing.T) {
 	d.save("tandem.toml", "v1\nmine\n")
 	d.expect("v1\n", "v1\nmine\n", "v1\nmine\n")
 
-	d.must(d.record().SetAside(d.version("another file\n"), "no"))
+	d.must(d.record().SetAside(d.version("another file\n"), "no", false))
 	d.expect("v1\n", "v1\nmine\n", "v1\nmine\n")
-	d.must(d.record().SetAside(d.version("v1\nmine\n"), "no"))
+	d.must(d.record().SetAside(d.version("v1\nmine\n"), "no", false))
 	d.expect("v1\n", "v1\n", "v1\nmine\n")
 	d.commit(d.version("v1\n", "renewed.pem"))
 	d.expect("v1\n", "v1\n", "v1\n|v1\nmine\n")
@@ -186,7 +186,7 @@ func TestWhatWasOnlyLoadedByHandIsKeptEachTime(t *testing.T) {
 	}
 }
 
-func TestOnlyATextWithNothingOfAChangeLacksIt(t *testing.T) {
+func TestATextLacksAChangeUnlessItHasOrReplacesAllOfIt(t *testing.T) {
 	for _, c := range []struct {
 		base, accepted, edited string
 		lacks                  bool
@@ -194,6 +194,8 @@ func TestOnlyATextWithNothingOfAChangeLacksIt(t *testing.T) {
 		{"a", "a b", "a c", true},
 		{"a b", "a", "a b c", true},
 		{"a b", "a c", "a b", true},
+		{"a", "a b c", "a c d", true},
+		{"a b", "a c x y", "a d", true},
 		{"a", "a b", "a c b", false},
 		{"a", "a b", "a\r b\r", false},
 		{"a b", "a c", "a d", false},

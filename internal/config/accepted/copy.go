@@ -30,6 +30,8 @@ type Copy struct {
 	// SetAside says that the file with this stamp is an edit, and Why says why it does not count.
 	SetAside bool   `json:"waits,omitempty"`
 	Why      string `json:"why,omitempty"`
+	// Tried says that this edit has been in effect on some balancer, and was undone.
+	Tried bool `json:"tried,omitempty"`
 
 	// Base is the digest of the accepted contents that the draft's file comes from, if those have been replaced since.
 	Base string `json:"base,omitempty"`
@@ -62,6 +64,7 @@ func (c Copy) state(file stamp) State {
 
 // setAside returns the entry for a file whose present edit must not count.
 func (c Copy) setAside(file stamp, why string) Copy {
+	c.Tried = c.Tried && c.Over == file
 	c.Over, c.SetAside, c.Why = file, true, why
 	return c
 }
@@ -91,27 +94,33 @@ func (c Copy) succeededBy(digest string, file stamp, failure string) Copy {
 	}
 	switch {
 	case state == SetAside:
+		next.Tried = c.Tried
 		return next.setAside(file, c.Why)
 	case state == Edited:
 		return next.setAside(file, whyOvertaken)
 	case state == Clean && failure != "": // a trial writes no file, so the operator has written this one
+		next.Tried = true
 		return next.setAside(file, failure)
 	}
 	return next
 }
 
-// lacksChange reports whether an edited text has nothing of the change from base to accepted. A text that has a part
-// of it has been merged, or replaced as a whole, as a certificate is.
+// lacksChange reports whether an edited text lacks a part of the change from base to accepted. Where both have
+// replaced the same lines, as in a renewed certificate, the edit's lines stand for those of the change.
 func lacksChange(edited, base, accepted []byte) bool {
-	added, addedByEdit := addedLines(base, accepted), addedLines(base, edited)
-	changed := false
-	for line, n := range added {
-		if n*addedByEdit[line] > 0 { // both have added it, or both have removed it
-			return false
+	byEdit := addedLines(base, edited)
+	replaced, missing := 0, 0
+	for line, n := range addedLines(base, accepted) {
+		switch {
+		case n > 0:
+			missing += max(0, n-byEdit[line])
+		case n < 0 && byEdit[line] >= 0: // the edit still has a line that was removed
+			return true
+		default:
+			replaced -= n
 		}
-		changed = changed || n != 0
 	}
-	return changed
+	return missing > replaced+replaced/2 // the new lines may be somewhat more than the old ones
 }
 
 // addedLines returns how many more times each line occurs in next than in base. Blank space does not count.

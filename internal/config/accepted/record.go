@@ -174,13 +174,16 @@ func (r *Record) replaceCopies(v Version, entry func(path, digest string) Copy) 
 }
 
 // SetAside keeps a start and a reload from reading those edits of the draft that a refused version has.
-func (r *Record) SetAside(refused Version, why string) error {
+// For tried, see [Copy].
+func (r *Record) SetAside(refused Version, why string, tried bool) error {
 	found := false
 	for path, f := range refused.Files {
 		c, listed := r.Copies[path]
 		file := readDraft(path).stamp
 		if state := c.state(file); listed && file.has(Digest(f.Data)) && (state == Edited || state == SetAside) {
-			r.Copies[path], found = c.setAside(file, why), true
+			c = c.setAside(file, why)
+			c.Tried = c.Tried || tried
+			r.Copies[path], found = c, true
 		}
 	}
 	if !found {

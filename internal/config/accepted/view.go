@@ -25,6 +25,7 @@ type Entry struct {
 	State State
 	Copy  string // the path of the accepted contents
 	Why   string // it is set aside
+	Tried bool   // see [Copy]
 
 	// Base is set if the file has an edit that lacks a later version's change. It is the path of the contents that both
 	// began with.
@@ -45,11 +46,11 @@ func (r *Record) Entries() (all []Entry) {
 func (r *Record) entry(path string) Entry {
 	c, file := r.Copies[path], readDraft(path)
 	e := Entry{Path: path, State: c.state(file.stamp), Copy: r.copyPath(c.Digest)}
-	if file.stamp == "" && r.Manages(path) && exists(path) {
-		e.State = Edited // and saved with the wrong owner, as the reader will say
+	if file.stamp == "" && r.Manages(path) && (exists(path) || c.Over.has(c.Digest)) {
+		e.State = Edited // it was removed, or saved with the wrong owner, as the reader will say
 	}
 	if e.State == SetAside {
-		e.Why = cmp.Or(c.Why, whyOvertaken)
+		e.Why, e.Tried = cmp.Or(c.Why, whyOvertaken), c.Tried
 	}
 	if e.IsEdit() && c.Base != "" {
 		base, errBase := os.ReadFile(r.copyPath(c.Base))
@@ -80,6 +81,17 @@ func (r *Record) Look(view View) Reading {
 		view = Saved
 	}
 	return Reading{Entries: r.Entries(), view: view, whole: r.Sum != ""}
+}
+
+// Without returns the reading with more edits set aside. refused has the reason for each of their paths.
+func (r Reading) Without(refused map[string]string) Reading {
+	r.Entries = slices.Clone(r.Entries)
+	for i, e := range r.Entries {
+		if why, found := refused[e.Path]; found {
+			r.Entries[i].State, r.Entries[i].Why = SetAside, why
+		}
+	}
+	return r
 }
 
 // Takes reports whether the file of an entry is read, and not its copy.

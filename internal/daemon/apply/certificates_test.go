@@ -79,14 +79,19 @@ func TestARenewalTakesOnlyCertificatesFromTheDraft(t *testing.T) {
 		p.write(config.Resolve(p.path, site+".pem"), ct.PEM(second))
 		p.write(config.Resolve(p.path, site+".key"), second.KeyPEM())
 		inEffect, _ := json.Marshal(old)
-		only := Review{Home: p.path}.Only
+		only := func(paths []string) *Only { return &Only{Home: p.path, Paths: paths} }
 		for _, paths := range [][]string{nil, {config.Resolve(p.path, site+".pem"), config.Resolve(p.path, site+".key")}} {
-			if _, sum, err := only(paths)(inEffect); err != nil || sum != withSite("in effect", site, ".key", second).Sum() {
+			if _, sum, err := only(paths).Amend(inEffect); err != nil || sum != withSite("in effect", site, ".key", second).Sum() {
 				t.Errorf("only %q brings other files: %v", paths, err)
 			}
 		}
-		if _, _, err := only([]string{p.in("site")})(inEffect); err == nil || !strings.Contains(err.Error(), "does not name") {
+		if _, _, err := only([]string{p.path}).Amend(inEffect); err == nil || !strings.Contains(err.Error(), "does not name") {
 			t.Errorf("a file that is not named: %v", err)
+		}
+		p.write(config.Resolve(p.path, site+".key"), first.KeyPEM())
+		renewal := only(nil)
+		if _, sum, err := renewal.Amend(inEffect); err != nil || sum != old.Sum() || len(renewal.LeftOut) != 1 {
+			t.Errorf("with the wrong key, it leaves out %q: %v", renewal.LeftOut, err)
 		}
 	})
 }

@@ -57,12 +57,12 @@ func (s store) adopt(bundle []byte) error {
 	return s.record().Adopt(b.At(s.path))
 }
 
-func (s store) SetAside(bundle []byte, why string) error {
+func (s store) SetAside(bundle []byte, why string, tried bool) error {
 	b, err := decodeBundle(bundle)
 	if err != nil {
 		return err
 	}
-	return s.record().SetAside(b.At(s.path), why)
+	return s.record().SetAside(b.At(s.path), why, tried)
 }
 
 // updateDraft returns the files whose former contents it has kept beside them.

@@ -158,6 +158,8 @@ func TestAStartFallsBackFromEditsThatCannotBeUsed(t *testing.T) {
 		{"denied.txt", "192.0.2.", "line 1"},
 		{"denied.txt", "192.0.2.7", "ends in the middle of a line"},
 		{"denied.txt", "192.0.2.7\n", ""},
+		{"denied.txt", "\n", "has lost all its networks"},
+		{"denied.txt", "# nobody\n", ""},
 	} {
 		p := newPlace(t)
 		p.install(good)
@@ -167,9 +169,30 @@ func TestAStartFallsBackFromEditsThatCannotBeUsed(t *testing.T) {
 			t.Fatalf("%q: %v", c.text, err)
 		}
 		fellBack := cfg.Bundle().Sum() == good.Sum()
-		if fellBack != (c.refusal != "") || !strings.Contains(fmt.Sprint(cfg.Warnings), c.refusal) {
-			t.Errorf("%q: it falls back: %v; %v", c.text, fellBack, cfg.Warnings)
+		if fellBack != (c.refusal != "") || !strings.Contains(fmt.Sprint(cfg.Ignored), c.refusal) {
+			t.Errorf("%q: it falls back: %v; %v", c.text, fellBack, cfg.Ignored)
 		}
+		if c.file == "balancer.key" {
+			continue
+		}
+		p.write(p.in("balancer.key"), balancerKey+string(keyFile("n")))
+		if cfg, err := config.LoadForStart(p.path, accepted.Saved, config.Overrides{Name: "lb1"}); err != nil || len(cfg.Cluster.BalancerKeys) != 2 {
+			t.Errorf("%q: a good edit of another file is not loaded: %v", c.text, err)
+		}
+	}
+}
+
+func TestARemovedFileIsAnErrorExceptForAStart(t *testing.T) {
+	p := newPlace(t)
+	p.install(version("good", "a.html"))
+	if err := os.Remove(p.in("a.html")); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := config.Collect(p.path, p.path); err == nil || !strings.Contains(err.Error(), "a.html") {
+		t.Errorf("an apply: %v", err)
+	}
+	if _, err := config.LoadForStart(p.path, accepted.Saved, config.Overrides{Name: "lb1"}); err != nil {
+		t.Errorf("a start: %v", err)
 	}
 }
 

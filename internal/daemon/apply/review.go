@@ -1,11 +1,13 @@
 package apply
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
 )
 
@@ -18,24 +20,43 @@ type Review struct {
 	Note       func(string)                     // tells the operator
 }
 
-// Only returns the change for rollout.Coordinator.Amend that takes some files from the draft. Without paths, it takes
-// the certificates.
-func (r Review) Only(paths []string) func([]byte) ([]byte, string, error) {
-	return func(inEffect []byte) ([]byte, string, error) {
-		b, err := decodeBundle(inEffect)
-		switch {
-		case err != nil:
-		case len(paths) == 0:
-			b, err = b.WithDraftCertificates(r.Home)
-		default:
-			b, err = b.WithDraftFiles(paths, r.Home)
-		}
-		if err != nil {
-			return nil, "", err
-		}
-		bundle, err := json.Marshal(b)
-		return bundle, b.Sum(), err
+// UndoneText returns why the draft's text was undone after it had been tried, or "". It is "" again once the file is
+// saved.
+func (r Review) UndoneText() (why string) {
+	if e, _ := (store{r.Home}).record().Look(accepted.Draft).Entry(r.Home); e.Tried {
+		return e.Why
 	}
+	return ""
+}
+
+// Only is the rollout.Amendment that takes some files from the draft.
+type Only struct {
+	Home  string
+	Paths []string // none: the certificates
+
+	LeftOut []string // Amend sets it to the certificates that it could not take
+}
+
+func (o *Only) Amend(inEffect []byte) ([]byte, string, error) {
+	b, err := decodeBundle(inEffect)
+	switch {
+	case err != nil:
+	case len(o.Paths) == 0:
+		b, o.LeftOut, err = b.WithDraftCertificates(o.Home)
+	default:
+		b, err = b.WithDraftFiles(o.Paths, o.Home)
+	}
+	if err != nil {
+		return nil, "", err
+	}
+	bundle, err := json.Marshal(b)
+	return bundle, b.Sum(), err
+}
+
+func (*Only) SameText(bundle, other []byte) bool {
+	a, errA := decodeBundle(bundle)
+	b, errB := decodeBundle(other)
+	return errA == nil && errB == nil && bytes.Equal(a.Text, b.Text)
 }
 
 // Older says which files a rollback brings back that it would otherwise keep.

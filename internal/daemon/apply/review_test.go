@@ -98,6 +98,7 @@ func TestAFileThatLacksTheWorkOfOthersIsRefused(t *testing.T) {
 		{"a copy of the same user's", "ann@lb1: port=81", copied, "log=warn", "is based on version 1"},
 		{"an unchanged copy", "bob: port=81", copied, "", "is based on version 1"},
 		{"an unchanged copy, put back", "bob: port=81", own, "", "is based on version 1"},
+		{"a copy after a file that is gone", "ann's program: port=81", copied, "", "is based on version 1"},
 		{"a pipe", "bob: port=81", pipe, "", "is based on version 1"},
 		{"a pipe after the same user's edit", "ann: port=81", pipe, "", "is based on version 1"},
 		{"a pipe after a colleague's", "bob|: port=81", pipe, "", "is based on version 1"},
@@ -111,7 +112,6 @@ func TestAFileThatLacksTheWorkOfOthersIsRefused(t *testing.T) {
 		{"her own work", "ann: port=81", own, "log=warn", ""},
 		{"a second try after her rollback", "ann: port=81; ann's rollback: ", own, "port=81 log=warn", "this undoes version 3, by ann on lb1"},
 		{"her own pipe, on any balancer", "ann|: port=81", pipe, "", ""},
-		{"a program writes a file for each version", "ann's program: port=81", copied, "log=warn", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			h := newHistory(t)
@@ -163,6 +163,24 @@ func TestTheCommandOfARefusalMergesBothEdits(t *testing.T) {
 	both := edited("port=81 log=warn")
 	if h.has(file, string(both.Text)); h.apply(file, both) != "" {
 		t.Error("the merged file is not accepted")
+	}
+}
+
+func TestAnOldFileBesideACopyIsRefused(t *testing.T) {
+	h := newHistory(t)
+	with := func(page string) *config.Bundle {
+		b := version("any", "a.html")
+		b.Files["a.html"] = config.File{Data: []byte(page)}
+		return b
+	}
+	for _, page := range []string{"first", "second", "third"} {
+		h.add("bob", with(page))
+	}
+	for page, want := range map[string]string{"first": "version 2 has replaced", "third": "", "new": ""} {
+		got := h.apply(filepath.Join(h.outside, "tandem.toml"), with(page))
+		if !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%s: %q, want %q", page, got, want)
+		}
 	}
 }
 

@@ -287,7 +287,7 @@ func (b *balancer) renew() {
 	mark := len(b.site.log)
 	changed, err := b.command(func(c *rollout.Coordinator, r Review, o rollout.Order) (rollout.Result, error) {
 		o.Review = r.Stale("", false)
-		return c.Amend(o, r.Only(nil))
+		return c.Amend(o, &Only{Home: r.Home})
 	})
 	if len(b.site.log) > mark+1 { // a start after a crash may have loaded an edit
 		return

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -27,6 +26,11 @@ func (r Review) Stale(file string, force bool) func([]byte, rollout.Line) error 
 		}
 		if file != "" {
 			if err := r.staleText(file, b, line, force); err != nil {
+				return err
+			}
+		}
+		if file != "" && file != r.Home {
+			if err := r.staleCopies(file, b, line); err != nil {
 				return err
 			}
 		}
@@ -70,13 +74,33 @@ func (r Review) isOwn(v rollout.Version, file string) bool {
 		return false
 	case v.File == "": // made by hand
 		return v.Node == r.Node && file == r.Home
-	case v.User != r.User:
-		return false
-	case v.File == file: // each balancer has a draft of its own, but a pipe or a script's file may be used on any
-		return v.Node == r.Node || file != r.Home
 	}
-	_, err := os.Stat(v.File) // a program may write a temporary file for each version
-	return v.Node == r.Node && file != r.Home && errors.Is(err, fs.ErrNotExist)
+	// Each balancer has a draft of its own, but a pipe or a script's file may be used on any.
+	return v.User == r.User && v.File == file && (v.Node == r.Node || file != r.Home)
+}
+
+// staleCopies refuses a configuration from another directory if a file beside it has contents that somebody else has
+// replaced since, such as an old token.
+func (r Review) staleCopies(file string, b *config.Bundle, line rollout.Line) error {
+	later, suspects := line.Head(), map[string]bool{}
+	for name, f := range r.bundle(later).Files {
+		if own, named := b.Files[name]; named && !bytes.Equal(own.Data, f.Data) {
+			suspects[name] = true
+		}
+	}
+	for i := len(line.Versions) - 2; i >= 0 && len(suspects) > 0; i-- {
+		for name, f := range r.bundle(line.Versions[i]).Files {
+			if !suspects[name] || !bytes.Equal(f.Data, b.Files[name].Data) {
+				continue
+			}
+			if delete(suspects, name); !r.isOwn(later, file) && !later.Rollback {
+				return fmt.Errorf("%s beside %s is an old copy, which version %d has replaced; "+
+					"bring it up to date, or use --force", name, file, later.Number)
+			}
+		}
+		later = line.Versions[i]
+	}
+	return nil
 }
 
 // staleDraft refuses those files of this balancer's draft that a version has changed while they had an edit.
@@ -94,9 +118,14 @@ func (r Review) staleDraft(b *config.Bundle) (refusal error) {
 
 // howToMerge returns the advice for merging what lies between two other files into a file.
 func howToMerge(file, base, newer string) string {
+	const force = "if you mean to undo them, use --force"
+	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() { // a pipe
+		return fmt.Sprintf("add the newer changes to its source, and apply it again; this shows them:\n    diff %s %s\n%s",
+			phrase.ForShell(base), phrase.ForShell(newer), force)
+	}
 	return fmt.Sprintf("merge the newer changes into the file, and apply it again "+
-		"('diff3 -m' takes the same files, and prints the result):\n    git merge-file %s %s %s\n"+
-		"if you mean to undo them, use --force", phrase.ForShell(file), phrase.ForShell(base), phrase.ForShell(newer))
+		"('diff3 -m' takes the same files, and prints the result):\n    git merge-file %s %s %s\n%s",
+		phrase.ForShell(file), phrase.ForShell(base), phrase.ForShell(newer), force)
 }
 
 // mergeVersions writes the texts of two versions beside the history, and returns the advice for merging them. Texts

@@ -68,6 +68,11 @@ func (s *Setup) inviteBalancer(ctx context.Context, cfg *config.Config) error {
 	if err := atRest(ctx, cfg); err != nil {
 		return err
 	}
+	if len(cfg.Ignored) > 0 {
+		e := cfg.Ignored[0]
+		return fmt.Errorf("%s has an edit that is refused, and the new balancer would get it: %s\n"+
+			"first correct or discard it, as 'tandem status' says", e.Path, e.Why)
+	}
 	if joined, err := s.await(ctx, cfg, s.filesFor); !joined || s.startsOver {
 		return err
 	}

@@ -19,6 +19,8 @@ type attempt struct {
 	heard   map[string]time.Time // when each balancer last answered
 	sayAt   map[string]time.Time // when to show next what each balancer waits for
 	noted   []FailedCheck
+
+	activated bool // some balancer may have put the version into effect
 }
 
 func (c *Coordinator) newAttempt(id string, force bool, before, checked answers) *attempt {
@@ -55,6 +57,7 @@ func (t *attempt) run(o Order, line Line) error {
 		}
 		t.heard[node] = t.Now()
 	}
+	t.activated = true
 	for left := slices.Clone(t.Nodes); len(left) > 0; {
 		i := max(0, slices.IndexFunc(left, func(node string) bool { // a VIP may have moved since the last step
 			a, err := t.Call(node, Request{Op: OpInfo, ID: t.id, Health: true})

@@ -139,8 +139,8 @@ func (n *Node) settle() error {
 	return nil
 }
 
-func (n *Node) setAside(bundle []byte, why string) error {
+func (n *Node) setAside(bundle []byte, why string, tried bool) error {
 	n.disk.Lock()
 	defer n.disk.Unlock()
-	return n.host.SetAside(bundle, why)
+	return n.host.SetAside(bundle, why, tried)
 }

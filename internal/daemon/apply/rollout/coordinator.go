@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -143,31 +144,32 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 	return c.rollOut(before, o)
 }
 
-// Amend rolls out the files in effect with a change, such as a renewed certificate. o has no files.
-func (c *Coordinator) Amend(o Order, change func(bundle []byte) (_ []byte, sum string, _ error)) (Result, error) {
+// Amendment changes some of the files that a configuration names, such as a renewed certificate, but not its text.
+type Amendment interface {
+	Amend(bundle []byte) (_ []byte, sum string, _ error)
+	SameText(bundle, other []byte) bool
+}
+
+// Amend rolls out the files in effect with an amendment. o has no files.
+func (c *Coordinator) Amend(o Order, a Amendment) (Result, error) {
 	before, err := c.survey(o) // first, since the files in effect may change while it waits
 	if err != nil {
 		return Result{}, err
 	}
-	amended := func(sum string) ([]byte, string, error) {
-		files, err := c.Files(sum)
-		if err != nil {
-			return nil, "", err
-		}
-		return change(files)
-	}
 	own := before[c.Self]
-	if o.Bundle, o.Sum, err = amended(own.InEffect); err != nil {
+	inEffect, err := c.Files(own.InEffect)
+	if err == nil {
+		o.Bundle, o.Sum, err = a.Amend(inEffect)
+	}
+	if err != nil {
 		return Result{}, c.refuse(o, err)
 	}
-	head := own.Line.Head()
-	for _, node := range c.Nodes {
-		if head.Sum == "" || own.HasNewest() || before[node].InEffect == own.InEffect || o.Force {
-			continue
-		}
-		if _, sum, err := amended(head.Sum); err != nil || sum != o.Sum {
+	other := slices.IndexFunc(c.Nodes, func(node string) bool { return before[node].InEffect != own.InEffect })
+	if other >= 0 && !own.HasNewest() && !o.Force {
+		// Without a version, nothing tells which of the balancers has been changed.
+		if newest, err := c.Files(own.Line.Head().Sum); err == nil && !a.SameText(newest, inEffect) {
 			return Result{}, c.refuse(o, fmt.Errorf("%s was changed by hand, and %s would get that change, too; "+
-				"first run 'tandem apply' or 'tandem rollback'", c.Self, node))
+				"first run 'tandem apply' or 'tandem rollback'", c.Self, c.Nodes[other]))
 		}
 	}
 	return c.rollOut(before, o)
@@ -183,7 +185,7 @@ func (c *Coordinator) rollOut(before answers, o Order) (Result, error) {
 	checked, err := c.callAll(Request{Op: OpCheck, Bundle: o.Bundle})
 	if err != nil {
 		if checked.findFault() {
-			c.setAside(o, err)
+			c.setAside(o, err, false)
 		}
 		return Result{}, c.refuse(o, err)
 	}
@@ -206,7 +208,7 @@ func (c *Coordinator) rollOut(before answers, o Order) (Result, error) {
 	t := c.newAttempt(o.ID, o.Force, before, checked)
 	if err := t.run(o, line); err != nil {
 		outcome := t.undo(FirstLine(err.Error()))
-		c.setAside(o, err)
+		c.setAside(o, err, t.activated)
 		return r, fmt.Errorf("%w\n%s", err, outcome)
 	}
 	if o.Confirm > 0 {

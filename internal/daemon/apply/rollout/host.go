@@ -55,8 +55,9 @@ type Disk interface {
 	Accept(w Want, failure string) error
 	// Adopt makes the files in effect the accepted ones.
 	Adopt() error
-	// SetAside keeps a start and a reload from reading those edits of the draft that a bundle has.
-	SetAside(bundle []byte, why string) error
+	// SetAside keeps a start and a reload from reading those edits of the draft that a bundle has. tried says
+	// that the bundle has been in effect somewhere.
+	SetAside(bundle []byte, why string, tried bool) error
 	// UpdateDraft gives the accepted contents to those files of the draft that have no edit.
 	UpdateDraft() error
 }

@@ -23,7 +23,7 @@ const (
 	OpCommit   Op = "commit"    // ID
 	OpAbort    Op = "abort"     // ID, Why
 	OpRefused  Op = "refused"   // User, Why: a command has refused some files, which is only recorded
-	OpSetAside Op = "set-aside" // Bundle, Why: see [Disk.SetAside]
+	OpSetAside Op = "set-aside" // Bundle, Why, Tried: see [Disk.SetAside]
 	OpHurry    Op = "hurry"     // a restart that is under way cuts its connections
 )
 
@@ -41,6 +41,7 @@ type Request struct {
 	Health bool            `json:"health,omitempty"`
 	Disk   bool            `json:"disk,omitempty"` // not used
 	Keys   bool            `json:"keys,omitempty"`
+	Tried  bool            `json:"tried,omitempty"`
 }
 
 // Response is the answer to any request. It always says how the balancer stands after it.

@@ -84,7 +84,7 @@ func (n *Node) carryOut(q Request) (a Response, err error) {
 	case OpRefused:
 		n.host.Record(Event{What: Refused, Version: Version{User: q.User, Node: n.name}, Why: q.Why})
 	case OpSetAside:
-		err = n.setAside(q.Bundle, q.Why)
+		err = n.setAside(q.Bundle, q.Why, q.Tried)
 	case OpHurry:
 		n.host.Hurry()
 	case OpBegin:

@@ -19,8 +19,8 @@ func (c *Coordinator) objections(before, checked answers, r Result, o Order) err
 	if o.Force {
 		return nil
 	}
-	if faults != nil {
-		c.setAside(o, faults)
+	if why := errors.Join(faults, taken(before, checked), c.keyObjection(checked)); why != nil {
+		c.setAside(o, why, false)
 	}
 	err := errors.Join(c.unknownChange(before, o.Sum), faults, c.harm(before, checked, r))
 	if err != nil || o.DryRun { // whoever considers --force must know this, too
@@ -40,9 +40,10 @@ func (checked answers) findFault() bool {
 }
 
 // setAside keeps a restart of this balancer from loading the files of an order.
-func (c *Coordinator) setAside(o Order, why error) {
-	// The command fails in any case, and the status shows what a restart would load.
-	_, _ = c.Call(c.Self, Request{Op: OpSetAside, Bundle: o.Bundle, Why: FirstLine(why.Error())})
+func (c *Coordinator) setAside(o Order, why error, tried bool) {
+	if !o.DryRun { // the command fails in any case, and the status shows what a restart would load
+		_, _ = c.Call(c.Self, Request{Op: OpSetAside, Bundle: o.Bundle, Why: FirstLine(why.Error()), Tried: tried})
+	}
 }
 
 // refuse ends a command before it has changed anything. The timeline gets the reason, since nobody reads the output

@@ -61,14 +61,25 @@ func TestOnlyAnEditThatIsAtFaultIsSetAside(t *testing.T) {
 	}
 }
 
+// renewal replaces the part of a bundle after "+".
+type renewal struct{}
+
+func textOf(bundle []byte) string {
+	text, _, _ := strings.Cut(string(bundle), "+")
+	return text
+}
+
+func (renewal) Amend(bundle []byte) ([]byte, string, error) {
+	return []byte(textOf(bundle) + "+new"), textOf(bundle) + "+new", nil
+}
+
+func (renewal) SameText(a, b []byte) bool { return textOf(a) == textOf(b) }
+
 func TestAnAmendmentSpreadsNoChangeByHand(t *testing.T) {
 	w := newWorld(t, 2)
 	renew := func() error {
 		_, err := w.command(0, func(c *Coordinator) (Result, error) {
-			return c.Amend(w.newOrder(""), func(bundle []byte) ([]byte, string, error) {
-				text, _, _ := strings.Cut(string(bundle), "+")
-				return []byte(text + "+new"), text + "+new", nil
-			})
+			return c.Amend(w.newOrder(""), renewal{})
 		})
 		return err
 	}
@@ -77,7 +88,7 @@ func TestAnAmendmentSpreadsNoChangeByHand(t *testing.T) {
 	if err := renew(); err == nil || !strings.Contains(err.Error(), "lb1 was changed by hand") {
 		t.Errorf("after a reload of an edit: %v", err)
 	}
-	w.machines[0].edit("second+new")
+	w.machines[0].edit("second+reloaded")
 	if err := renew(); err != nil {
 		t.Errorf("after a reload of the certificate: %v", err)
 	}

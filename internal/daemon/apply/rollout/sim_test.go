@@ -184,7 +184,7 @@ func (m *machine) Accept(w Want, _ string) error {
 func (m *machine) Adopt() error       { return nil }
 func (m *machine) UpdateDraft() error { return nil }
 
-func (m *machine) SetAside(bundle []byte, _ string) error {
+func (m *machine) SetAside(bundle []byte, _ string, _ bool) error {
 	if m.disk == string(bundle) {
 		m.write(func() { m.disk = m.inEffect })
 	}

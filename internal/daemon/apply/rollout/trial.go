@@ -15,7 +15,7 @@ func (n *Node) begin(q Request, c *catchUp) error {
 		return err
 	}
 	// The draft may have the version already. A crash must not bring it into effect before its turn, or after its failure.
-	if err := n.setAside(q.Bundle, "'tandem apply' did not finish"); err != nil {
+	if err := n.setAside(q.Bundle, "'tandem apply' did not finish", false); err != nil {
 		return err
 	}
 	return n.update(func(l *Ledger) error {

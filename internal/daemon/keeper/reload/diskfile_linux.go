@@ -3,7 +3,6 @@ package reload
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -139,24 +138,22 @@ func (r *Reloader) beginFileCheck() {
 	})
 }
 
-// tryStart finds out what a start would load, as config.LoadForStart and the keeper decide it. It also returns the files
-// that it has read.
+// tryStart finds out what a start would load. It also returns the files that it has read.
 func (r *Reloader) tryStart(ctx context.Context, q readRequest, running *Loaded) (*status.File, []string) {
 	try := func(view accepted.View) (*Loaded, error) {
-		q.View = view
+		q.View, q.Start = view, true
 		p, err := r.read(ctx, &q)
 		if err != nil {
 			return nil, err
 		}
-		if p.Config.HasFallback && p.CutLists != nil {
-			return nil, errors.New(p.CutLists[0])
-		}
 		return p, r.host.WouldStart(p.Config, running.Config)
 	}
 	p, err := try(accepted.Saved)
-	if err != nil && running.Bundle != nil {
-		if fallback, fails := try(accepted.Only); fails == nil && !fallback.Config.OfAnotherSite {
-			fallback.Ignored = refusedFor(config.FirstLine(err), fallback.Ignored, q.Source.File)
+	if err != nil && p != nil && p.Config.HasFallback { // the keeper would start again, without any edit
+		if fallback, fails := try(accepted.Only); fails == nil {
+			for i, e := range fallback.Ignored {
+				fallback.Ignored[i].Why = cmp.Or(e.Why, config.FirstLine(err))
+			}
 			p, err = fallback, nil
 		}
 	}
@@ -167,18 +164,6 @@ func (r *Reloader) tryStart(ctx context.Context, q readRequest, running *Loaded)
 		Path: q.Source.File, State: status.FileGood, Ignored: p.Ignored,
 		Changed: firstKeys(p.Changed), Renewed: firstKeys(p.Renewed), Refusals: firstKeys(p.Refusals),
 	}, p.Config.Files
-}
-
-// refusedFor gives the edits with which a start would fail that reason. The cause may also be a file's mode, which is
-// no edit.
-func refusedFor(why string, edits []status.Edit, file string) []status.Edit {
-	if !slices.ContainsFunc(edits, func(e status.Edit) bool { return e.Why == "" }) {
-		return append(edits, status.Edit{Path: file, Why: why})
-	}
-	for i := range edits {
-		edits[i].Why = cmp.Or(edits[i].Why, why)
-	}
-	return edits
 }
 
 func firstKeys(all []string) []string { return slices.Clone(all[:min(len(all), maxChangedKeys)]) }

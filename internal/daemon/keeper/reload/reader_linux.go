@@ -54,6 +54,7 @@ func (s *Source) load(view accepted.View) (*config.Config, error) {
 type readRequest struct {
 	Source Source
 	View   accepted.View
+	Start  bool // read it as a start does, which leaves out the edits that cannot be used
 	For    conversion
 	Bundle []byte // a config.Bundle to read in place of the file; nil: none
 
@@ -137,6 +138,9 @@ func fromBytes(b []byte, v any) error { return gob.NewDecoder(bytes.NewReader(b)
 func (q *readRequest) load() (*config.Config, error) {
 	if q.Running != nil {
 		return q.Source.loadLivePart(q.Running)
+	}
+	if q.Start {
+		return config.LoadForStart(q.Source.File, q.View, q.Source.Overrides)
 	}
 	if q.Bundle == nil {
 		cfg, err := q.Source.load(q.View)

@@ -1,6 +1,7 @@
 package reload
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 
@@ -45,7 +46,7 @@ func LogWarnings(log *slog.Logger, c *config.Config) {
 		log.Warn(w.Msg, "file", w.File, "line", w.Line, "remedy", w.Remedy)
 	}
 	for _, e := range c.Ignored {
-		log.Warn("an edit on disk is not loaded", "file", e.Path, "why", e.Why)
+		log.Warn("an edit on disk is not loaded", "file", e.Path, "why", cmp.Or(e.Why, "the balancer has restarted by itself"))
 	}
 	if table := c.Misnamed(); table != "" {
 		log.Warn("a [node] table is not used, since this balancer has another name", "table", table, "node", c.Node.Name)

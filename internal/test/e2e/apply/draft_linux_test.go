@@ -129,3 +129,23 @@ func TestARollbackLeavesWithdrawnCredentialsWithdrawn(t *testing.T) {
 	p.Run("lb2", "version 7 is in effect", "rollback", "3", "--old-credentials")
 	p.curl(true, "--cert", bob)
 }
+
+func TestAScriptDoesNotTryAnUndoneEditAgain(t *testing.T) {
+	p := rig.NewApplyPair(rig.NewSite(t))
+	p.Ready()
+	list, good := filepath.Join(p.Dirs["lb1"], "denied.txt"), p.Conf+rig.PlainWeb(81)+"deny_files = [\"denied.txt\"]\n"
+	p.Put(list, "192.0.2.1\n")
+	p.Put(p.File("lb1"), good)
+	p.Run("lb1", "version 2 is in effect", "apply")
+	p.Put(p.File("lb1"), strings.Replace(good, "21:3000", "21:3001", 1))
+	p.Refused("lb1", "the pool web has no backend", "apply")
+
+	p.Refused("lb1", "is left out, since it was undone", "apply")
+	p.Refused("lb1", "has an edit that is refused", "init", "--invite", "--dir", p.Dirs["lb1"])
+	p.Put(list, "192.0.2.1\n192.0.2.2\n")
+	p.Run("lb1", "version 3 is in effect", "apply")
+	p.BothHave(good)
+
+	p.Start("web1", "webapp", "--listen", ":3001", "--name", "web1")
+	p.Run("lb1", "version 4 is in effect", "apply", p.File("lb1"))
+}
