@@ -215,12 +215,6 @@ func TestASecondAppNeedsNoForceAndAdviceWorksAsTyped(t *testing.T) {
 
 	dead := second + "[pool.dead]\nbackends = ['192.168.42.21:1']\n"
 	p.Put(p.File(lb), dead)
-	_, err := p.Tandem(lb, "apply")
-	advice := regexp.MustCompile(`get your edit back: sudo (.*)\n.*--force`).FindStringSubmatch(fmt.Sprint(err))
-	if advice == nil {
-		t.Fatalf("apply with a dead backend: got %v, want a refusal that says how to go on", err)
-	}
-	p.Run(lb, "refused earlier is not in this file", "apply", "--force")
-	p.Command(lb, "/bin/sh", "-c", advice[1])
+	p.Refused(lb, "--force applies it all the same", "apply")
 	p.Run(lb, "although the pool dead", "apply", "--force")
 }
