@@ -7,20 +7,53 @@ import (
 
 func TestAFrontendThatBypassesProtectionIsAnError(t *testing.T) {
 	const (
-		cdn      = `listen = ":80"; redirect = "https"; trusted = ["203.0.113.0/24"]`
-		web      = `; pool = "web"`
-		password = `; FILTER; path_prefix = ["/admin"]; auth = "staff"`
-		rest     = `; [pool.web]; [pool.b]; [auth.staff]; users = ["b:$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy"]`
+		cdn        = `listen = ":80"; redirect = "https"; trusted = ["203.0.113.0/24"]`
+		web        = `; pool = "web"`
+		password   = `; FILTER; path_prefix = ["/admin"]; auth = "staff"`
+		open       = `listen = ":80"` + web
+		office     = `; allow = ["10.0.0.0/8"]`
+		deny       = `; deny = ["203.0.113.9/32"]`
+		admin      = `; RULE; path_prefix = ["/admin"]; `
+		refusal    = admin + `status = 403`
+		officeOnly = refusal + `; not_source = ["10.0.0.0/8"]`
+		exception  = admin + `source = ["10.0.0.0/8"]`
+		passed     = "the refusal of rule 1"
+		rest       = `; [pool.web]; [pool.b]; [auth.staff]; users = ["b:$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy"]`
 	)
 	for _, tc := range []struct{ plain, secure, want string }{
 		{cdn + web, password, "a password"},
 		{cdn + web, `; RULE; path_prefix = ["/admin"]; auth = "staff"`, "a password"},
 		{cdn + web + password, password + `; FILTER; forward_auth = "b"; source_rate = "5/m"`, "a sign-in service, a rate limit"},
-		{cdn + `; RULE; split = ["b=1", "web=1"]`, password + `; allow = ["10.0.0.0/8"]`, "a password, allow or deny"},
+		{cdn + `; RULE; split = ["b=1", "web=1"]`, password + `; allow = ["10.0.0.0/8"]`, "a password, " + onlySome},
 		{`listen = ":80"` + web, password, "a password"},
 		{`listen = "192.168.42.42:80"` + web, password, "a password"},
 		{strings.Replace(cdn, ":80", ":8080", 1) + web, password, "a password"},
-		{cdn + web + `; allow = ["10.0.0.0/8"]`, password, "a password"},
+		{open + `; mode = "tcp"`, password, "a password"},
+		{open, `; allow = ["10.0.0.0/8", "::/0"]`, onlySome},
+		{open + deny, office, onlySome},
+		{open + deny, `; FILTER; path_prefix = ["/admin"]; deny = ["0.0.0.0/0", "::/0"]`, onlySome},
+		{open, deny, notSome},
+		{open, refusal, passed},
+		{open + deny, officeOnly, passed},
+		{open + `; mode = "tcp"`, refusal, passed},
+		{open + `; RULE; path = ["/.env"]; status = 403`, refusal, passed},
+		{open, `; RULE; source = ["10.0.0.0/8"]; RULE; status = 401`, "the refusal of rule 2"},
+
+		{cdn + web + office, password, ""},
+		{open + `; mode = "tcp"` + office, password, ""},
+		{open + `; mode = "udp"`, password, ""},
+		{open, `; allow = ["10.0.0.0/8", "0.0.0.0/0"]`, ""},
+		{open + deny, deny, ""},
+		{open + `; FILTER` + office, deny, ""},
+		{open + deny, `; RULE; source = ["203.0.113.9/32"]; status = 403`, ""},
+		{open + officeOnly, officeOnly, ""},
+		{open + refusal, officeOnly, ""},
+		{open + exception + refusal, exception + refusal, ""},
+		{open + admin + `redirect = "https://{host}{path}"`, officeOnly, ""},
+		{open + `; FILTER; path_prefix = ["/admin"]` + office, officeOnly, ""},
+		{open + `; RULE; path_prefix = ["/.well-known"]; RULE; redirect = "https://{host}{path}"`, refusal, ""},
+		{`listen = ":80"; pool = "b"`, refusal, ""},
+		{open, admin + `status = 404`, ""},
 
 		{`listen = ":80"; ` + allowAll + web, password, ""},
 		{cdn + web + "; " + allowAll, password, ""},

@@ -128,10 +128,14 @@ func (c *frontendChecker) hidingRules(rules []route.Rule) {
 		if strings.HasPrefix(first, ExemptPrefix) {
 			continue
 		}
+		remedy := "move the " + h.What + " to a [[frontend.filter]], which applies whichever rule routes the request"
+		if h.What == "password" && rules[h.By].Auth != "" { // with a filter, a request would need both passwords
+			remedy = fmt.Sprintf("above this rule, add one with the conditions of both and auth = %q", rules[h.Rule].Auth)
+		}
 		c.gap(HidingRule, c.raw.Rule[h.By].Key,
 			fmt.Sprintf("rule %s hides the %s of rule %s: a request that fits both follows only the first", first, h.What, later),
-			fmt.Sprintf("move the %s to a [[frontend.filter]], which applies whichever rule routes the request; "+
-				"if this rule is meant to skip the protections below it, give it name = %q", h.What, ExemptPrefix+first))
+			fmt.Sprintf("%s; if this rule is meant to skip the protections below it, give it name = %q",
+				remedy, ExemptPrefix+first))
 	}
 }
 

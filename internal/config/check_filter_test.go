@@ -22,6 +22,7 @@ func withEntries(text string) []byte {
 
 func TestARuleThatHidesProtectionIsAnError(t *testing.T) {
 	const admin = `; RULE; path_prefix = ["/admin"]; `
+	const admins = `auth = "admins"; [auth.admins]; users = ["a:$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy"]`
 	const exempt = `RULE; name = "exempt-images"; path_regex = '\.png$'`
 	for text, want := range map[string]string{
 		`RULE; host = ["api.example.com"]; pool = "api"` + admin + `auth = "staff"`:                        "password",
@@ -43,6 +44,18 @@ func TestARuleThatHidesProtectionIsAnError(t *testing.T) {
 		`RULE; host = ["b"]; ` + exempt + `; auth = "staff"`:                                                          "password",
 		`RULE; host = ["a"]; path_prefix = ["/admin"]; auth = "staff"; RULE; host = ["a"]` + admin + `auth = "staff"`: "",
 		`RULE; host = ["a"]; path = ["/admin"]; auth = "staff"; RULE; host = ["a"]` + admin + `auth = "staff"`:        "password",
+
+		`RULE; host = ["a"]; auth = "staff"` + admin + admins:                                                                "password",
+		`RULE; path_prefix = ["/"]; auth = "staff"` + admin + admins:                                                         "password",
+		`RULE; path_prefix = ["/admin/help"]; auth = "staff"` + admin + admins:                                               "",
+		`RULE; host = ["a"]; path_prefix = ["/admin"]; auth = "admins"; RULE; host = ["a"]; auth = "staff"` + admin + admins: "",
+
+		`RULE; host_regex = '^www\.'; RULE; host_regex = '^admin\.'; auth = "staff"`:     "",
+		`RULE; host_regex = '^api\.'; RULE; host_regex = '^api2\.'; auth = "staff"`:      "",
+		`RULE; host_regex = '^api\.?'; RULE; host_regex = '^api2\.'; auth = "staff"`:     "password",
+		`RULE; host_regex = '^www\.'; RULE; host_regex = '\.org$'; auth = "staff"`:       "password",
+		`RULE; path_regex = '^/v[0-9]/'; RULE; path_regex = '^/admin\b'; auth = "staff"`: "",
+		`RULE; host = ["a"]; RULE; host = ["a"]; status = 503`:                           "",
 	} {
 		cfg, err := parseStoredEntries(text)
 		if err != nil {

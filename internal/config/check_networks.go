@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -20,9 +21,14 @@ var noClient = netip.PrefixFrom(netip.IPv6Unspecified(), 128)
 // allowAll is how a frontend says that it is open to everybody on purpose.
 const allowAll = `allow = ["0.0.0.0/0", "::/0"]`
 
-// isPublic reports whether a list of networks has all addresses of a family.
+// isPublic reports whether a list of networks has all addresses of each family that it names.
 func isPublic(networks []netip.Prefix) bool {
-	return slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Bits() == 0 })
+	whole := map[int]bool{} // by the length of the family's addresses
+	for _, p := range networks {
+		family := p.Addr().BitLen()
+		whole[family] = whole[family] || p.Bits() == 0
+	}
+	return len(whole) > 0 && !slices.Contains(slices.Collect(maps.Values(whole)), false)
 }
 
 // accessFiles adds the networks of allow_files and deny_files. table names a filter, or is empty for the frontend itself.

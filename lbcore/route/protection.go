@@ -70,25 +70,8 @@ type Hidden struct {
 	What     string // "password", "limit" or "refusal"
 }
 
-// lacks names a protection that the rule later has and r does not: "password", "limit" or "refusal". It returns "" if
-// there is none.
-func (r *Rule) lacks(later *Rule) string {
-	switch {
-	case r.Status != 0 || r.Redirect != "": // no backend gets the request
-		return ""
-	case later.Auth != "" && r.Auth == "":
-		return "password"
-	case later.Rate != nil && r.Rate == nil:
-		return "limit"
-	case later.Status >= 400:
-		return "refusal"
-	}
-	return ""
-}
-
-// Hidden finds the rules by which requests may bypass a later rule that protects, and pairs each with the first such later
-// rule. A rule for a part of a later refusal is a deliberate exception, and is not reported. Any two regular expressions
-// are assumed to overlap.
+// Hidden finds the rules by which requests may bypass a later rule that protects, and pairs each with the first such
+// later rule. Two regular expressions are assumed to overlap, unless they are anchored and begin differently.
 func (t *Table) Hidden() (all []Hidden) {
 	var protecting []int
 	for k, r := range t.rules {
@@ -128,12 +111,21 @@ func (t *Table) HiddenFor(r *Request, i int) (all []Hidden) {
 	return all
 }
 
+// hides names a protection that the rule later has and c does not: "password", "limit" or "refusal". It returns "" if
+// there is none. A rule for a part of the later one may lift its refusal, or ask for another password.
 func (c *rule) hides(later *rule) string {
-	what := c.lacks(later.Rule)
-	if what == "refusal" && later.covers(c) && !c.shadows(later) {
+	isException := func() bool { return later.covers(c) && !c.shadows(later) }
+	switch {
+	case !c.forwards():
 		return ""
+	case later.Auth != "" && c.Auth != later.Auth && (c.Auth == "" || !isException()):
+		return "password"
+	case later.Rate != nil && c.Rate == nil:
+		return "limit"
+	case later.Status/100 == 4 && !isException():
+		return "refusal"
 	}
-	return what
+	return ""
 }
 
 // overlaps reports whether a request may fit both rules.
@@ -158,7 +150,8 @@ func (c *rule) hasOtherHostsThan(o *rule) bool {
 
 // sharesHost reports whether one of c's hosts may fit o.
 func (c *rule) sharesHost(o *rule) bool {
-	return c.hostRegex != nil && o.hostRegex != nil || slices.ContainsFunc(c.hosts, func(h host) bool {
+	regexesOverlap := c.hostRegex != nil && o.hostRegex != nil && startAlike(c.HostRegex, o.HostRegex)
+	return regexesOverlap || slices.ContainsFunc(c.hosts, func(h host) bool {
 		return o.coversHost(h) || h.wildcard && o.hostRegex != nil
 	})
 }
@@ -179,8 +172,16 @@ func (c *rule) sharesPath(o *rule) bool {
 		start := anchoredStart(o.Regex)
 		return o.matchesPath(p) || strings.HasPrefix(start, string(p)) || strings.HasPrefix(string(p), start)
 	}
-	return c.regex != nil && o.regex != nil || slices.ContainsFunc(c.paths, o.matchesPath) ||
+	regexesOverlap := c.regex != nil && o.regex != nil && startAlike(c.Regex, o.Regex)
+	return regexesOverlap || slices.ContainsFunc(c.paths, o.matchesPath) ||
 		slices.ContainsFunc(c.prefixes, below) || slices.ContainsFunc(c.begins, below)
+}
+
+// startAlike reports whether the anchored starts of two expressions leave room for a text that matches both.
+func startAlike(a, b string) bool {
+	const dot = "\x00" // stands for an escaped dot, at which anchoredStart would stop
+	a, b = anchoredStart(strings.ReplaceAll(a, `\.`, dot)), anchoredStart(strings.ReplaceAll(b, `\.`, dot))
+	return strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
 }
 
 // anchoredStart returns the literal text with which every match of an anchored expression begins: "/v" for "^/v[0-9]".

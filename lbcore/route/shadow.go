@@ -51,6 +51,28 @@ func (t *Table) Diverted(pools []string) []Pair {
 	})
 }
 
+// Forwards reports whether t may send a request to a pool although it fits rule k of another table. It is false if a
+// rule of t refuses all those requests, since the rules above that one are then deliberate exceptions.
+// t must know its default pool, as by [CompileFor].
+func (t *Table) Forwards(other *Table, k int, pool string) bool {
+	refusal := &other.rules[k]
+	if slices.ContainsFunc(t.rules, func(r rule) bool { return r.Status/100 == 4 && r.shadows(refusal) }) {
+		return false
+	}
+	for i := range t.rules {
+		r := &t.rules[i]
+		inSplit := slices.ContainsFunc(r.Split, func(s Share) bool { return s.Pool == pool })
+		toPool := inSplit || len(r.Split) == 0 && r.forwards() && cmp.Or(r.Pool, t.fallback.Pool) == pool
+		switch {
+		case toPool && r.overlaps(refusal):
+			return true
+		case r.shadows(refusal):
+			return false
+		}
+	}
+	return t.fallback.Pool == pool
+}
+
 func (r *Rule) forwards() bool { return r.Status == 0 && r.Redirect == "" }
 
 // Alternating returns the pairs of pools that may both get requests from one client for one host, because the path,

@@ -46,3 +46,29 @@ backend apps
 		t.Errorf("want an exempt rule, and then the password:\n%s", r.TOML)
 	}
 }
+
+func TestPort80StaysOpenBesideARefusalOnPort443(t *testing.T) {
+	site := []byte(certtest.Issue(nil, "www.example.com").File())
+	read := draft.WithTrialKeys(func(string) ([]byte, error) { return site, nil })
+	const text = `
+defaults
+ mode http
+frontend plain
+ bind :80
+ default_backend apps
+frontend secure
+ bind :443 ssl crt /site.pem
+ http-request deny if { path_beg /admin } !{ src 10.0.0.0/8 }
+ default_backend apps
+backend apps
+ server a 10.0.0.1:3000 check
+`
+	r, err := Import([]draft.Source{{Name: "old", Data: []byte(text)}}, draft.Options{ReadFile: read, Hash: fixedHash})
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg, err := config.Parse("x", []byte(r.TOML), read)
+	if err != nil || slices.ContainsFunc(r.Report, report.Item.NeedsAccept) || len(cfg.Frontends[0].Sources.Allow) != 2 {
+		t.Fatalf("port 80 is not open on purpose: %v\n%s", err, written(r))
+	}
+}
