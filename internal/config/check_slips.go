@@ -61,6 +61,9 @@ func (c *checker) findSlips(raw *rawConfig) {
 		p := raw.Pool[name]
 		c.emptyLists("lets agents of every network join", agents, p.listOf(&p.Members.Allow))
 	}
+	for i := range c.cfg.Pools {
+		c.closedPool(raw.Pool[c.cfg.Pools[i].Name], &c.cfg.Pools[i].Members)
+	}
 	c.emptyLists("shows the statistics to everybody", "list the users, or leave the key out if no password is wanted", raw.Stats.Users)
 	c.hashSlips(raw.Stats.Users)
 	c.hashSlips(raw.Stats.Admins)
@@ -69,6 +72,21 @@ func (c *checker) findSlips(raw *rawConfig) {
 	}
 	for i, f := range raw.Frontend {
 		c.frontendSlips(f, &c.cfg.Frontends[i])
+	}
+}
+
+// closedPool reports a pool that has a key for its agents, but takes none, because it lists servers and has no allow.
+func (r *report) closedPool(raw *rawPool, pool *settings.Members) {
+	listsServers := slices.ContainsFunc(pool.Backends, func(b settings.StaticBackend) bool { return !b.Backup })
+	if !listsServers || raw.listOf(&raw.Members.Allow).Set {
+		return
+	}
+	for _, l := range []list{raw.AllowTags, raw.BackupTags, raw.listOf(&raw.Members.SpeakFor)} {
+		if len(l.V) > 0 {
+			r.slip(l.At, l.key+" is for agents, but a pool that lists its servers takes no agent without allow",
+				`list the networks of the agents, as in allow = ["10.0.0.0/8"]; if the pool has no agents, leave `+l.key+" out")
+			return
+		}
 	}
 }
 

@@ -212,6 +212,7 @@ func TestAnOptionalKeyMayBeLeftOut(t *testing.T) {
 		for _, doc := range r.documentedKeys() {
 			if strings.Contains(doc.comment, "Required.") || neededByOthers[doc.name] || doc.header == "[process.NAME.ready]" ||
 				leavesEmptyList(doc.header, doc.name) ||
+				doc.name == "allow" && strings.HasPrefix(doc.header, "[pool.") ||
 				doc.name == "dns" && doc.header != "[acme]" ||
 				doc.name == "cert_file" || doc.name == "key_file" || doc.header == "[syslog]" && doc.name == "to" { // other keys next to it need it
 				continue
