@@ -79,6 +79,7 @@ func (t *Table) Hidden() (all []Hidden) {
 			protecting = append(protecting, k)
 		}
 	}
+	lastTaker := map[int]int{} // as a rule, the same one takes a later rule's requests each time
 	for i := range t.rules {
 		first := &t.rules[i]
 		above, _ := slices.BinarySearch(protecting, i)
@@ -86,10 +87,18 @@ func (t *Table) Hidden() (all []Hidden) {
 			later := &t.rules[k]
 			takesCommonRequests := func(j int) bool { return t.rules[j].coversCommon(first, later) }
 			what := first.hides(later)
-			if k > i && what != "" && first.overlaps(later) && !slices.ContainsFunc(protecting[:above], takesCommonRequests) {
+			if k == i || what == "" || !first.overlaps(later) {
+				continue
+			}
+			if j, known := lastTaker[k]; known && takesCommonRequests(j) {
+				continue
+			}
+			taker := slices.IndexFunc(protecting[:above], takesCommonRequests)
+			if taker < 0 {
 				all = append(all, Hidden{i, k, what})
 				break
 			}
+			lastTaker[k] = protecting[taker]
 		}
 	}
 	return all
