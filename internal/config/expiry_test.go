@@ -69,8 +69,14 @@ control.status_certificate = "status.pem"
 			}
 			return nil, fs.ErrNotExist
 		})
-		if err != nil {
+		if isError := c.says == "list is damaged" || c.says == "binary data"; isError != (err != nil) {
 			t.Fatalf("case %d: %v", i, err)
+		}
+		if err != nil {
+			if !strings.Contains(err.Error(), c.says) {
+				t.Errorf("case %d: %v, want %q", i, err, c.says)
+			}
+			continue
 		}
 		said := cfg.Notes()
 		for _, w := range cfg.Warnings {

@@ -100,9 +100,7 @@ func TestApplyRestartsBothForANewVIPAndWhenItIsNotConfirmed(t *testing.T) {
 		p.BothHave(p.Conf + rig.SecondVIP)
 		p.Refused("lb2", "it was not confirmed in time", "confirm")
 	}))
-	if kept, err := os.ReadFile(p.File("lb1") + ".before-apply"); string(kept) != p.Conf {
-		t.Errorf("the operator's file is lost: %v", err)
-	}
+	fileHas(p, p.File("lb1"), p.Conf+rig.SecondVIP)
 }
 
 // The balancer that restarts last holds a group that the other one no longer has.
