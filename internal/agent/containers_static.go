@@ -2,6 +2,7 @@ package agent
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -30,7 +31,7 @@ func openStaticStore(cfg *Config) (*staticStore, error) {
 	if cfg.StateDir == "" {
 		return s, nil
 	}
-	s.path = filepath.Join(cfg.StateDir, "tandem-traefik")
+	s.path = filepath.Join(cfg.StateDir, staticFileName(cfg.Docker.Socket))
 	var err error
 	if cfg.Docker.IgnoreTraefik {
 		err = os.Remove(s.path)
@@ -42,6 +43,19 @@ func openStaticStore(cfg *Config) (*staticStore, error) {
 			"remove the file once tandem.toml protects the apps", s.path, err)
 	}
 	return s, nil
+}
+
+// staticFileName returns the file for an engine. Only the default directory needs a name for each engine. One that the
+// environment names belongs to one agent, whose file must still count when its socket is spelled differently.
+func staticFileName(socket string) string {
+	const name = "tandem-traefik"
+	socket = filepath.Clean(socket)
+	isUsualEngine := socket == "/run/docker.sock" || socket == "/var/run/docker.sock"
+	if _, isNamed := statefile.NamedDir(); isNamed || isUsualEngine {
+		return name
+	}
+	sum := sha256.Sum256([]byte(socket))
+	return fmt.Sprintf("%s-%x", name, sum[:4])
 }
 
 func (s *staticStore) read() error {

@@ -10,7 +10,7 @@ import (
 const DefaultStateDir = "/var/lib/tandem-agent"
 
 // FindStateDir returns the directory that the environment names, or else the default one; "" if nothing can be stored.
-// Several agents may share it, since its files are named after their members and seeds.
+// Several agents may share the default one, since its files are named after their members, seeds and engines.
 func FindStateDir(byDefault string, log *slog.Logger) string {
 	if dir, set := statefile.NamedDir(); set {
 		return dir

@@ -30,3 +30,18 @@ func TestTheDefaultStateDirectoryIsUsedOnlyByItsOwner(t *testing.T) {
 		}
 	}
 }
+
+func TestEachEngineHasItsOwnFileInTheDefaultStateDirectory(t *testing.T) {
+	const usual, podman = "tandem-traefik", "/run/podman/podman.sock"
+	t.Setenv(statefile.DirVariable, "/named")
+	if got := staticFileName(podman); got != usual {
+		t.Errorf("in a named directory, the file is %s", got)
+	}
+	os.Unsetenv(statefile.DirVariable)
+	if got := staticFileName("/var/run/docker.sock"); got != usual {
+		t.Errorf("for Docker's own socket, the file is %s", got)
+	}
+	if a, b := staticFileName(podman), staticFileName("/run/user/0/docker.sock"); a == b || a == usual {
+		t.Errorf("two other engines have the files %s and %s", a, b)
+	}
+}
