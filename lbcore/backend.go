@@ -32,6 +32,7 @@ type Backend struct {
 	keepShare         atomic.Bool                  // BackendConfig.KeepShare
 	keepSticky        atomic.Bool                  // BackendConfig.KeepSticky
 	unchecked         atomic.Bool                  // BackendConfig.Unchecked
+	ownFrontend       atomic.Bool                  // BackendConfig.OwnFrontend
 	checkPort         atomic.Uint32                // BackendConfig.CheckPort
 	ownMaxConn        atomic.Int64                 // BackendConfig.MaxConn; 0: the pool's limit applies
 	closed            atomic.Uint64                // BackendConfig.Closed
@@ -166,6 +167,7 @@ func (b *Backend) configure(c BackendConfig) {
 	b.stickOnly.Store(c.StickyOnly)
 	b.keepShare.Store(c.KeepShare)
 	b.keepSticky.Store(c.KeepSticky)
+	b.ownFrontend.Store(c.OwnFrontend)
 	b.cookie = c.Cookie
 	b.checkPort.Store(uint32(c.CheckPort))
 	b.ownMaxConn.Store(int64(c.MaxConn))

@@ -197,6 +197,9 @@ type BackendConfig struct {
 	Cookie string
 	// Unchecked means that the backend counts as up without a check.
 	Unchecked bool
+	// OwnFrontend means that Addr is a frontend of this proxy, or of one like it. The pool then adds the header Tandem-Pass
+	// to its requests, and answers with 508 if one of them comes back again and again.
+	OwnFrontend bool
 	// CheckPort is the port for checks; 0: Addr's port.
 	CheckPort uint16
 	// Closed counts the commands to close the backend's connections. Whenever the number grows, the connections are

@@ -26,6 +26,11 @@ func (x *exchange) askSignIn() step {
 	if a.pool == nil {
 		return x.reject(503, "sign_in_failed")
 	}
+	pool := a.pool.view.Load()
+	mayComeBack := pool.ownFrontends != nil
+	if mayComeBack && x.endsLoop(pool) {
+		return respond
+	}
 	if a.running.Add(1) > maxSignIns {
 		a.running.Add(-1)
 		x.reject(503, "many_sign_ins")
@@ -33,7 +38,11 @@ func (x *exchange) askSignIn() step {
 	}
 	x.signedIn |= 1 << i
 	host := cmp.Or(a.Host, string(x.req.Host), "localhost")
-	s, t := x.newSubrequest(a.pool, host, a.requestHead(host, x.signInHeader(a)), a.Timeout), x.ticket()
+	head := a.requestHead(host, x.signInHeader(a))
+	if mayComeBack {
+		head = a.pool.reentry.addPass(head)
+	}
+	s, t := x.newSubrequest(a.pool, host, head, a.Timeout), x.ticket()
 	s.start(func() {
 		a.running.Add(-1)
 		t.resume(func(x *exchange) step { return x.applySignIn(a, s) })

@@ -23,6 +23,7 @@ type Pool struct {
 
 	departures departures
 	failureLog logLimiter
+	reentry    reentry
 
 	queue queue
 
@@ -69,6 +70,8 @@ type poolView struct {
 
 	listed       bool          // Pool.Set has been called at least once
 	awaitedUntil time.Duration // until this time (loops' clock), a request that finds no backend waits for one
+
+	ownFrontends []*Backend // nil: no request can come back, so none gets passHeader
 }
 
 // poolSlot holds one loop's counters for a pool.
@@ -87,6 +90,7 @@ type poolSlot struct {
 
 func newPool(p *Proxy, cfg PoolConfig) *Pool {
 	pool := &Pool{name: cfg.Name, proxy: p, cfg: &cfg, slots: make([]poolSlot, p.slots())}
+	pool.reentry.mark = newPassMark()
 	pool.choosePolicies()
 	pool.configureTLS()
 	pool.publish()
@@ -249,6 +253,7 @@ func (p *Pool) publish() {
 		p.logTierChange(old.tiers, v.tiers)
 	}
 	v.listed = p.backends != nil
+	v.ownFrontends = ownFrontends(p.backends)
 	v.awaitedUntil = p.awaitedUntil(old, v)
 	v.sticky = newSticky(p.cfg, append(v.avail[:len(v.avail):len(v.avail)], v.stickOnly...))
 	v.sticky.addAbsent(p)
@@ -412,6 +417,7 @@ func (v *poolView) snapshotOf(b *Backend, inherited map[string]int64) BackendSna
 		s.Counters.Current += inherited[b.address()]
 	}
 	s.Avoided = s.Suspect && len(v.avoided) > 0
+	s.Loops = b.ownFrontend.Load() && v.pool.reentry.loopedLately()
 	s.InReserve = s.Backup && (!v.onBackups || v.cfg.OneBackup && v.avail[0] != b)
 	return s
 }

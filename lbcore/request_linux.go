@@ -49,8 +49,13 @@ func (x *exchange) setView(v *frontendView) {
 func (x *exchange) forward(buf []byte, n int) {
 	r := &x.req
 	x.connAuth = r.ConnAuth()
+	mayComeBack := false
 	if x.targetPool != nil {
 		pool := x.targetPool.view.Load()
+		if mayComeBack = pool.ownFrontends != nil; mayComeBack && x.endsLoop(pool) {
+			x.sendFilterReply(buf[n:])
+			return
+		}
 		if pool.cfg.http2() {
 			x.trailers, x.grpc = true, bytes.HasPrefix(r.Get("content-type"), grpcType)
 			x.toBackend.body.KeepTrailers()
@@ -62,6 +67,9 @@ func (x *exchange) forward(buf []byte, n int) {
 	}
 	changes := x.requestChanges()
 	x.toBackend.out = x.appendHead(x.w.get(len(buf)+x.headGrowth()+changes.Len()), changes)
+	if mayComeBack {
+		x.toBackend.out = x.targetPool.reentry.addPass(x.toBackend.out)
+	}
 	out, rest, err := x.toBackend.frame(x.toBackend.out, buf[n:], false)
 	x.toBackend.out = out
 	x.savePipelined(rest)

@@ -101,6 +101,8 @@ type BackendSnapshot struct {
 	// SentSurplus says that the backend has sent bytes that no request had asked for. Each of its connections then serves
 	// one request only, as with CloseAfterResponse. Setting that, or a return from maintenance, clears this.
 	SentSurplus bool
+	// Loops says that the backend has OwnFrontend, and that its pool has lately ended a request that went in a loop.
+	Loops bool
 
 	Drain      bool // the backend is set to drain; State shows that only while the backend is healthy
 	StickyOnly bool // the backend gets only requests that stick to it, whatever its Weight is

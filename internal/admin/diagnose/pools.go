@@ -43,6 +43,7 @@ type pool struct {
 	zeroWeight        []string // the paused ones that are up, but have the weight 0
 	full              []string // up, but with too many connections
 	surplus           []string // they have sent bytes that no request had asked for
+	looping           []string // requests come back through them
 	reasons           []string // why backends are down, without repetitions
 	expected, missing int
 	minimum, mostUp   int    // its min_backends, and the most backends that a balancer sees up
@@ -191,6 +192,9 @@ func (f *finder) poolsOf() (all []*pool) {
 				if b.SentSurplus && !slices.Contains(p.surplus, key[1]) {
 					p.surplus = append(p.surplus, key[1])
 				}
+				if b.Loops && !slices.Contains(p.looping, key[1]) {
+					p.looping = append(p.looping, key[1])
+				}
 				if p.undo == "" && b.ServiceState() != status.BackendUp {
 					p.undo = restoreCommand(&b, p.name+"/"+key[1])
 				}
@@ -270,6 +274,12 @@ func (f *finder) backends() {
 		if len(p.surplus) > 0 {
 			what := fmt.Sprintf("%s of pool %s sent bytes that no request had asked for. They may have reached another client, so each request now gets a new connection.", names(p.surplus), p.name)
 			add(Trouble{ID: "backend-surplus", Bad: true, Pool: p.name, What: what, Do: "set close_after_response = true in the pool until the app is corrected"})
+		}
+		if len(p.looping) > 0 {
+			what := fmt.Sprintf("Requests of pool %s went in a loop, and were ended: %s %s back to the balancers.",
+				p.name, names(p.looping), phrase.Either(len(p.looping) == 1, "leads", "lead"))
+			do := "give the app's own address, or let the name lead to the app where the balancers look it up"
+			add(Trouble{ID: "backend-loops", Bad: true, Pool: p.name, What: what, Do: do})
 		}
 		if failing := p.failing(); len(failing) > 0 && len(notes) < maxPools {
 			what := fmt.Sprintf("%s of pool %s %s requests fail.", names(failing), p.name, phrase.Either(len(failing) == 1, "is up, but most of its", "are up, but most of their"))

@@ -159,6 +159,7 @@ type Backend struct {
 	Busy         bool           `json:"busy,omitempty"`         // it is down, but answers; this balancer's requests may be the cause
 	Full         bool           `json:"full,omitempty"`         // its last check found too many connections
 	SentSurplus  bool           `json:"sent_surplus,omitempty"` // it has sent bytes that no request had asked for, so its connections are not reused
+	Loops        bool           `json:"loops,omitempty"`        // it is a frontend of the balancers, and requests of its pool have lately gone in a loop
 	Current      int64          `json:"current"`                // running requests
 	Requests     uint64         `json:"requests"`
 	Errors       uint64         `json:"errors"`

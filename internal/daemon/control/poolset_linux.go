@@ -34,7 +34,6 @@ type poolSet struct {
 	mu                 sync.Mutex // protects what follows
 	resolver           *resolver
 	restarts           restarts
-	loops, nextLoops   loops.Finder // of configured, and of prepare
 	lastAddrs          lastAddrs
 	configured         []settings.Members
 	static, nextStatic staticLists    // of configured, and of prepare
@@ -111,7 +110,7 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 		s.relabelled = s.relabelled || len(views) > 0
 	}
 	s.inherit(lists, views, seen.members)
-	refused = append(refused, loopRefusals(s.loops.Remove(lists, siteOf(start, s.labels.WithRoutes(start.Routes), seen.keeper)))...)
+	refused = append(refused, loopRefusals(loops.Guard(lists, siteOf(start, s.labels.WithRoutes(start.Routes), seen.keeper)))...)
 	unlisted := withoutUnwanted(outside(s.lastAddrs.complete(seen.members), refused, lists), refused, s.labels)
 	s.current.down, s.current.admissions = s.current.down.next(unlisted, now), admissions(unlisted)
 	s.current.known, s.current.outside = lists, unlisted[:min(len(unlisted), maxOutside)]
@@ -143,7 +142,7 @@ func (s *poolSet) compute(configured []settings.Members, kept staticLists, seen 
 func (s *poolSet) coming(seen snapshot, now time.Time) *ipc.Pools {
 	next := s.prepare.Control
 	lists, _ := s.compute(next.Pools, s.nextStatic, seen, now)
-	s.nextLoops.Remove(lists, siteOf(next, next.Routes, seen.keeper))
+	loops.Guard(lists, siteOf(next, next.Routes, seen.keeper))
 	return lists
 }
 

@@ -311,6 +311,8 @@ type Backend struct {
 	CheckPort  uint16 `json:"check_port,omitempty"`
 	Closed     uint64 `json:"closed,omitempty"` // see lbcore.BackendConfig
 
+	OwnFrontend bool `json:"own_frontend,omitempty"` // see lbcore.BackendConfig
+
 	Unreachable bool `json:"unreachable,omitempty"` // gossip has lost its agent: see lbcore.BackendConfig
 	Unattended  bool `json:"-"`                     // see membership.Meta; control turns it into Drain
 	AwaitsAgent bool `json:"-"`                     // it stays only while its agent may refute a report of its death

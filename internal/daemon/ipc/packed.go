@@ -107,6 +107,7 @@ func (c *coder) backend(b, before *status.Backend) {
 	c.flag(&b.Spared)
 	c.flag(&b.Full)
 	c.flag(&b.SentSurplus)
+	c.flag(&b.Loops)
 	c.flag(&b.Suspect)
 	c.flag(&b.Avoided)
 	c.flag(&b.Busy)

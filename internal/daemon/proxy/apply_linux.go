@@ -140,6 +140,7 @@ func backendConfigs(backends []ipc.Backend) []lbcore.BackendConfig {
 		out = append(out, lbcore.BackendConfig{
 			ID: b.ID, Name: b.Name, Addr: b.Addr, Socket: b.Socket, Host: b.Host, Weight: b.Weight, Drain: b.Drain, Backup: b.Backup, MaxConn: b.MaxConn, StickyOnly: b.StickyOnly, Unchecked: b.Unchecked, CheckPort: b.CheckPort, Closed: b.Closed,
 			Unreachable: b.Unreachable, Failing: b.Failing, Cookie: b.Cookie, KeepSticky: b.KeepSticky, KeepShare: b.KeepShare,
+			OwnFrontend: b.OwnFrontend,
 		})
 	}
 	return out

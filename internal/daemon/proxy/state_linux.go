@@ -94,7 +94,8 @@ func backendState(b *lbcore.BackendSnapshot) status.Backend {
 	return status.Backend{
 		ID: b.ID, Addr: b.Addr, Socket: b.Socket, State: status.BackendState(b.State), Since: b.Since, Reason: b.Reason, Weight: weight,
 		Failure: status.CheckFailure{Stage: status.CheckStage(b.Failure.Stage), Cause: status.CheckCause(b.Failure.Cause), Status: b.Failure.Status},
-		Share:   present, Backup: b.Backup, Spared: b.Spared, Full: b.Full, SentSurplus: b.SentSurplus, MaxConn: b.MaxConn, EjectedUntil: b.EjectedUntil, Ejections: b.Ejections,
+		Share:   present, Backup: b.Backup, Spared: b.Spared, Full: b.Full,
+		SentSurplus: b.SentSurplus, Loops: b.Loops, MaxConn: b.MaxConn, EjectedUntil: b.EjectedUntil, Ejections: b.Ejections,
 		Suspect: b.Suspect, Avoided: b.Avoided, Busy: b.Busy,
 		Current: c.Current, Requests: c.Requests, Status: classes(c.Responses), Errors: failed, ErrorsBy: reasons,
 		Conns: c.Conns, Connects: c.Connects, Reused: c.Reused, BytesIn: c.BytesIn, BytesOut: c.BytesOut,

@@ -73,7 +73,7 @@ var parts = []part{
 	{"internal/daemon/control/limits", imports("membership daemon/ipc admin/status"), "adds up counts; its caller carries the requests"},
 	{"internal/daemon/control/recorder", imports("membership daemon/ipc admin/status admin/timeline"), "writes what it is given, and asks nobody"},
 	{"internal/daemon/control/labels", imports("membership config/settings daemon/ipc admin/status discovery/traefik"), "keeps what agents say of their containers; its caller carries the requests"},
-	{"internal/daemon/control/loops", imports("config config/settings daemon/ipc admin/status admin/api lbcore/route"), "pure: follows made-up requests through the rules; only its tests read a configuration"},
+	{"internal/daemon/control/loops", imports("config config/settings daemon/ipc lbcore/route"), "pure: finds the backends that are frontends; only its tests read a configuration"},
 	{"internal/daemon/control/alerts", imports("admin/diagnose admin/status admin/timeline hook"), "pure: decides when hooks are told of a trouble"},
 	{"internal/daemon/control/history", imports("admin/status"), "pure: adds up the reports that it is given"},
 	{"internal/daemon/proxy", imports("daemon/proxy/udp agent/syslog lbcore lbcore/check lbcore/route config/settings admin/status daemon/ipc"), "the process that clients talk to knows nothing else"},

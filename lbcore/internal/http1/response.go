@@ -232,7 +232,8 @@ var reasons = [600]string{
 	421: "Misdirected Request", 422: "Unprocessable Content", 423: "Locked", 425: "Too Early", 426: "Upgrade Required",
 	428: "Precondition Required", 429: "Too Many Requests", 431: "Request Header Fields Too Large", 451: "Unavailable For Legal Reasons",
 	500: "Internal Server Error", 501: "Not Implemented", 502: "Bad Gateway", 503: "Service Unavailable", 504: "Gateway Timeout",
-	505: "HTTP Version Not Supported", 507: "Insufficient Storage", 511: "Network Authentication Required",
+	505: "HTTP Version Not Supported", 507: "Insufficient Storage", 508: "Loop Detected",
+	511: "Network Authentication Required",
 }
 
 // otherReasons has the reason phrases for statuses that are missing from reasons. The index is the first digit.

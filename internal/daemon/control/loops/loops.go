@@ -1,20 +1,15 @@
-// Package loops finds the backends through which requests would go in circles. It is pure.
+// Package loops finds the backends whose address is a frontend of the balancers. It is pure.
 //
-// Such a backend's address is a frontend of the balancers. That alone is no fault: a frontend may pass requests on to
-// another one, or to itself under another host name. So the package makes up a request for each way into the backend's
-// pool, and follows it through the rules. A backend loops only if one of these requests comes back to it again and again.
-//
-// The proxy has no part in this, since it never learns of such a backend.
+// That alone is no fault: a frontend may pass requests on to another one, or to itself under another host name. So such
+// a backend is only marked, and the proxy counts how often each request comes back. TCP and UDP cannot carry a count. But
+// their frontends have no rules, so the configuration shows which backends lead nowhere but back, and those are removed.
 package loops
 
 import (
-	"cmp"
 	"net/netip"
-	"reflect"
 	"slices"
-	"strings"
+	"sync"
 
-	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
@@ -35,139 +30,166 @@ type Loop struct {
 	Frontend string // which listens at the backend's address
 }
 
-// Finder remembers its last result, since lists are made far more often than they change. The zero value is ready.
-type Finder struct {
-	searched graph
-	found    []link
-}
-
-// Remove takes the backends that loop out of lists, and returns them. It does not change the slices of backends.
-func (f *Finder) Remove(lists *ipc.Pools, site Site) (removed []Loop) {
-	if g := newGraph(lists, site); !reflect.DeepEqual(g, f.searched) {
-		f.searched, f.found = g, g.loops()
+// Guard sets OwnFrontend in the lists. It takes out the backends through which TCP or UDP would loop, and returns them.
+// It does not change the slices of backends.
+func Guard(lists *ipc.Pools, site Site) (removed []Loop) {
+	g := newGraph(lists, site)
+	isFrontend := func(b ipc.Backend) bool {
+		return g.frontendAt(b.Addr, false) != nil || g.frontendAt(b.Addr, true) != nil
 	}
-	for _, l := range f.found {
-		pool := &lists.Pools[slices.IndexFunc(lists.Pools, func(p ipc.PoolBackends) bool { return p.Name == l.pool })]
-		pool.Backends = slices.DeleteFunc(slices.Clone(pool.Backends), func(b ipc.Backend) bool {
-			if b.ID == l.id {
-				removed = append(removed, Loop{l.pool, b, l.to.name})
+	for i := range lists.Pools {
+		pool := &lists.Pools[i]
+		if !slices.ContainsFunc(pool.Backends, isFrontend) {
+			continue
+		}
+		var kept []ipc.Backend
+		for _, b := range pool.Backends {
+			b.OwnFrontend = g.frontendAt(b.Addr, false) != nil
+			if f := g.loopAt(pool.Name, b.Addr); f != nil {
+				removed = append(removed, Loop{pool.Name, b, f.name})
+			} else {
+				kept = append(kept, b)
 			}
-			return b.ID == l.id
-		})
+		}
+		pool.Backends = kept
 	}
 	return removed
 }
 
-// frontend has either routes or relays.
 type frontend struct {
 	name   string
+	listen string
 	at     netip.AddrPort
 	udp    bool
-	routes *settings.Routes
-	relays map[string]string // the pool for each settings.Relay.ServerName
+	pools  []string // nil: it speaks HTTP
 }
 
-// link is a backend that is a frontend.
-type link struct {
-	pool, id string
-	host     string // the backend's name; empty: it has none
-	addr     netip.Addr
-	to       *frontend
-}
-
-// graph is the links, with what is needed to follow them. Without links it is zero.
+// graph says where frontends and pools lead.
 type graph struct {
-	links []link
-	own   []netip.Prefix
+	byPort    map[uint16][]*frontend
+	relays    map[string][]settings.Relay // by pool
+	backends  map[string][]ipc.Backend    // by pool
+	shared    []netip.Addr
+	own       func() []netip.Prefix
+	httpPools func() map[string]bool
 }
 
-func newGraph(lists *ipc.Pools, site Site) (g graph) {
-	byPort := frontendsByPort(site)
-	var own []netip.Prefix
-	isOurs := func(addr netip.Addr) bool {
-		if own == nil {
-			own = site.Own()
-		}
-		return addr.IsLoopback() || slices.Contains(site.Shared, addr) ||
-			slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr() == addr })
+func newGraph(lists *ipc.Pools, site Site) *graph {
+	g := &graph{
+		byPort: map[uint16][]*frontend{}, relays: map[string][]settings.Relay{}, backends: map[string][]ipc.Backend{},
+		shared: site.Shared, own: sync.OnceValue(site.Own),
+		httpPools: sync.OnceValue(func() map[string]bool { return poolsOf(site.Routes) }),
 	}
-	for _, pool := range lists.Pools {
-		for i := range pool.Backends {
-			b := &pool.Backends[i]
-			addr, candidates := b.Addr.Addr().Unmap(), byPort[b.Addr.Port()]
-			if len(candidates) == 0 {
-				continue
+	add := func(f *frontend) *frontend {
+		f.at = settings.ListenAddr(f.listen)
+		g.byPort[f.at.Port()] = append(g.byPort[f.at.Port()], f)
+		return f
+	}
+	for i := range site.Routes {
+		add(&frontend{name: site.Routes[i].Frontend, listen: site.Routes[i].Listen})
+	}
+	byListen := map[string]*frontend{}
+	for i := range site.Pools {
+		p := &site.Pools[i]
+		g.relays[p.Name] = p.Relays
+		for _, r := range p.Relays {
+			if byListen[r.Listen] == nil {
+				byListen[r.Listen] = add(&frontend{name: r.Frontend, listen: r.Listen, udp: r.UDP})
 			}
-			for _, udp := range []bool{false, true} {
-				if f := listenerAt(candidates, addr, udp); f != nil && (f.at.Addr() == addr || isOurs(addr)) {
-					g.links, g.own = append(g.links, link{pool.Name, b.ID, b.Host, addr, f}), own
-				}
-			}
+			byListen[r.Listen].pools = append(byListen[r.Listen].pools, p.Name)
 		}
+	}
+	for _, p := range lists.Pools {
+		g.backends[p.Name] = p.Backends
 	}
 	return g
 }
 
-func frontendsByPort(site Site) map[uint16][]*frontend {
-	byListen, byPort := map[string]*frontend{}, map[uint16][]*frontend{}
-	add := func(listen string, f *frontend) {
-		f.at = settings.ListenAddr(listen)
-		byListen[listen], byPort[f.at.Port()] = f, append(byPort[f.at.Port()], f)
-	}
-	for i := range site.Routes {
-		r := &site.Routes[i]
-		add(r.Listen, &frontend{name: r.Frontend, routes: r})
-	}
-	for i := range site.Pools {
-		for _, r := range site.Pools[i].Relays {
-			if byListen[r.Listen] == nil || byListen[r.Listen].relays == nil {
-				add(r.Listen, &frontend{name: r.Frontend, udp: r.UDP, relays: map[string]string{}})
+// poolsOf returns the pools that frontends for HTTP use.
+func poolsOf(all []settings.Routes) map[string]bool {
+	used := map[string]bool{}
+	for i := range all {
+		f := &all[i]
+		used[f.Pool] = true
+		for k := range f.Rules {
+			used[f.Rules[k].Pool] = true
+			for _, share := range f.Rules[k].Split {
+				used[share.Pool] = true
 			}
-			byListen[r.Listen].relays[r.ServerName] = site.Pools[i].Name
+		}
+		for k := range f.Filters {
+			if a := f.Filters[k].ForwardAuth; a != nil {
+				used[a.Pool] = true
+			}
 		}
 	}
-	return byPort
+	return used
 }
 
-// listenerAt returns the frontend that would take what is sent to addr, if this host had that address; or nil.
-func listenerAt(all []*frontend, addr netip.Addr, udp bool) (found *frontend) {
-	for _, f := range all {
-		if f.udp == udp && settings.Covers(f.at.Addr(), addr) && (found == nil || f.at.Addr() == addr) {
+// frontendAt returns the frontend that takes what is sent to an address, or nil.
+func (g *graph) frontendAt(to netip.AddrPort, udp bool) (found *frontend) {
+	addr := to.Addr().Unmap()
+	for _, f := range g.byPort[to.Port()] {
+		switch {
+		case f.udp != udp:
+		case f.at.Addr() == addr:
+			return f
+		case settings.Covers(f.at.Addr(), addr) && g.isOurs(addr):
 			found = f
 		}
 	}
 	return found
 }
 
-// loops returns links without which no loop is left. Of a circle it takes the one that is least likely to be meant, so
-// that a chain of frontends goes on serving its other pools.
-func (g graph) loops() (found []link) {
-	byIntent := func(a, b link) int { return cmp.Compare(a.intent(), b.intent()) }
-	suspects := slices.SortedStableFunc(slices.Values(g.links), byIntent)
-	g.links = slices.Clone(g.links)
-	for _, l := range suspects {
-		for slices.Contains(g.links, l) {
-			circle := g.circleThrough(l)
-			if circle == nil {
-				break
-			}
-			cut := slices.MinFunc(circle, byIntent)
-			found = append(found, cut)
-			g.links = slices.DeleteFunc(g.links, func(o link) bool { return o.pool == cut.pool && o.id == cut.id })
-		}
-	}
-	return found
+func (g *graph) isOurs(addr netip.Addr) bool {
+	return addr.IsLoopback() || addr.IsUnspecified() || slices.Contains(g.shared, addr) ||
+		slices.ContainsFunc(g.own(), func(p netip.Prefix) bool { return p.Addr() == addr })
 }
 
-// intent is higher the more clearly the configuration asks for a frontend of the balancers.
-func (l link) intent() int {
-	switch isWritten := strings.HasPrefix(l.id, status.StaticPrefix) && !strings.Contains(l.id, "/"); {
-	case isWritten && l.addr.IsLoopback():
-		return 3
-	case isWritten:
-		return 2
-	case l.addr.IsLoopback(): // as for the name localhost
-		return 1
+// loopAt returns the frontend at a backend's address, if all that the pool sends there comes back; or else nil.
+func (g *graph) loopAt(pool string, addr netip.AddrPort) (f *frontend) {
+	ways := g.relays[pool]
+	if len(ways) > 0 && g.httpPools()[pool] {
+		ways = append(slices.Clip(ways), settings.Relay{})
 	}
-	return 0
+	for _, way := range ways {
+		if f = g.frontendAt(addr, way.UDP); f == nil {
+			return nil
+		}
+		// A frontend chooses the same pool again, unless the pool has added TLS.
+		sameChoice := f.listen == way.Listen && way.ServerName != settings.NoTLS
+		if !sameChoice && !g.onlyLeadsTo(pool, f) {
+			return nil
+		}
+	}
+	return f
+}
+
+// onlyLeadsTo reports whether connections to a frontend reach the pool, and cannot reach an app or HTTP before it.
+func (g *graph) onlyLeadsTo(pool string, first *frontend) (reached bool) {
+	seen := map[*frontend]bool{first: true}
+	for todo := []*frontend{first}; len(todo) > 0; todo = todo[1:] {
+		f := todo[0]
+		if f.pools == nil {
+			return false
+		}
+		for _, name := range f.pools {
+			if name == pool {
+				reached = true
+				continue
+			}
+			if len(g.backends[name]) == 0 { // its apps may be about to join
+				return false
+			}
+			for _, b := range g.backends[name] {
+				switch next := g.frontendAt(b.Addr, f.udp); {
+				case next == nil:
+					return false
+				case !seen[next]:
+					seen[next], todo = true, append(todo, next)
+				}
+			}
+		}
+	}
+	return reached
 }

@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// sift returns the backends that are removed. Each is "POOL ADDRESS" or "POOL ADDRESS NAME".
-func sift(t *testing.T, f *Finder, frontends string, backends ...string) string {
+// sift returns the backends that are removed, and those that are marked. Each is "POOL ADDRESS".
+func sift(t *testing.T, frontends string, backends ...string) (_, _ string) {
 	t.Helper()
 	text := "vip = [{ address = '10.0.0.42' }]\nfrontend = [" + frontends + "]\n[pool.a]\n[pool.b]\n[pool.c]\n"
 	cfg, err := config.Parse("tandem.toml", []byte(text), nil)
@@ -36,24 +38,27 @@ func sift(t *testing.T, f *Finder, frontends string, backends ...string) string 
 	for _, text := range backends {
 		words := strings.Fields(text)
 		b := ipc.Backend{ID: "static/" + words[1], Addr: netip.MustParseAddrPort(words[1])}
-		if len(words) > 2 {
-			b.ID, b.Host = "static/"+words[2]+"/"+words[1], words[2]
-		}
 		pool := &lists.Pools[words[0][0]-'a']
 		pool.Backends = append(pool.Backends, b)
 	}
-	var removed []string
-	for _, l := range f.Remove(lists, site) {
+	var removed, marked []string
+	for _, l := range Guard(lists, site) {
 		removed = append(removed, fmt.Sprint(l.Pool, " ", l.Backend.Addr))
 	}
 	if left := len(lists.Pools[0].Backends) + len(lists.Pools[1].Backends) + len(lists.Pools[2].Backends); left+len(removed) != len(backends) {
 		t.Errorf("%d backends are left, and these removed: %v", left, removed)
 	}
-	return strings.Join(removed, ", ")
+	for _, p := range lists.Pools {
+		for _, b := range p.Backends {
+			if b.OwnFrontend {
+				marked = append(marked, fmt.Sprint(p.Name, " ", b.Addr))
+			}
+		}
+	}
+	return strings.Join(removed, ", "), strings.Join(marked, ", ")
 }
 
 func TestWhichAddressesAreFrontends(t *testing.T) {
-	var f Finder // one for all, which must not answer from memory
 	for _, c := range []struct {
 		listen, backend string
 		loops           bool
@@ -73,73 +78,59 @@ func TestWhichAddressesAreFrontends(t *testing.T) {
 	} {
 		for _, mode := range []string{"http", "tcp", "udp"} {
 			frontend := fmt.Sprintf("{ listen = %q, mode = %q, pool = 'a' }", c.listen, mode)
-			for range 2 {
-				if got := sift(t, &f, frontend, "a 10.0.0.22:80", "a "+c.backend); (got != "") != c.loops || strings.Contains(got, ".22") {
-					t.Errorf("%s with the backend %s: %q is removed", frontend, c.backend, got)
-				}
+			var wantRemoved, wantMarked string
+			if c.loops && mode == "http" {
+				wantMarked = "a " + c.backend
+			} else if c.loops {
+				wantRemoved = "a " + c.backend
+			}
+			if removed, marked := sift(t, frontend, "a 10.0.0.22:80", "a "+c.backend); removed != wantRemoved || marked != wantMarked {
+				t.Errorf("%s with the backend %s: %q is removed, and %q marked", frontend, c.backend, removed, marked)
 			}
 		}
 	}
 }
 
-func TestOnlyLoopsAreCutAndChainsStay(t *testing.T) {
-	const vip = "a 10.0.0.42:80"
-	rules := func(pool, list string) string {
-		return fmt.Sprintf("{ listen = ':80', pool = %q, rule = [%s] }", pool, list)
-	}
-	signIn := func(more string) string {
-		return "{ listen = ':80', pool = 'b', filter = [{ forward_auth = 'a', forward_auth_path = '/auth' " + more + " }] }"
-	}
-	const bySNI = "{ listen = ':443', mode = 'tcp', pool = 'b', sni_pools = ['*.example.com=a'] }"
+func TestOnlyCertainLoopsAreCut(t *testing.T) {
+	const (
+		vip   = "a 10.0.0.42:80"
+		bySNI = "{ listen = ':80', mode = 'tcp', pool = 'b', sni_pools = ['*.example.com=a'] }"
+		two   = "{ listen = ':80', mode = 'tcp', pool = 'a' }, { listen = ':81', mode = 'tcp', pool = 'b' }"
+	)
 	for _, c := range []struct {
 		name, frontends string
 		backends        []string
-		want            string
+		removed         string
 	}{
-		{"one site of two", rules("b", "{ host = ['*.example.com'], pool = 'a' }"), []string{vip}, vip},
-		{"patterns", rules("b", `{ host_regex = '^w+\.(x|y)$', path_regex = '^/v\d{2}/[^/]+$', pool = 'a' }`), []string{vip}, vip},
-		{"a header", rules("b", "{ method = ['PUT'], header = ['X-Canary: 1'], pool = 'a' }"), []string{vip}, vip},
-		{"a share", rules("b", "{ split = ['a=1', 'b=99'] }"), []string{vip}, vip},
-		{"a growing path", rules("b", "{ path_prefix = ['/x'], replace_prefix = '/x/x', pool = 'a' }"), []string{vip}, vip},
-		{"a header without effect", rules("b", "{ host = ['x.test'], set_request_headers = ['X-A: 1'], pool = 'a' }"), []string{vip}, vip},
-		{"a sign-in service", signIn(""), []string{vip}, vip},
-		{"a server name", bySNI, []string{"a 10.0.0.42:443"}, "a 10.0.0.42:443"},
-		{
-			"two frontends", "{ listen = ':80', pool = 'a' }, { listen = ':81', pool = 'b' }",
-			[]string{"a 127.0.0.1:81", "b 10.0.0.42:80 app.test"},
-			"b 10.0.0.42:80",
-		},
-		{
-			"one site behind a chain", "{ listen = ':81', mode = 'tcp', pool = 'a' }, " + rules("c", "{ host = ['x.test'], pool = 'b' }"),
-			[]string{"a 127.0.0.1:80", "b 10.0.0.42:81 x.test"},
-			"b 10.0.0.42:81",
-		},
-		{
-			"one site that is named before a chain",
-			rules("c", "{ host = ['x.test', 'y.test'], pool = 'a' }") + ", { listen = ':81', pool = 'b', rule = [{ host = ['y.test'], pool = 'c' }] }",
-			[]string{"a 127.0.0.1:81", "b 10.0.0.42:80 x.test"},
-			"b 10.0.0.42:80",
-		},
+		{"a server name", bySNI, []string{vip, "b 10.0.0.21:80"}, vip},
+		{"a circle", two, []string{"a 127.0.0.1:81", "b 10.0.0.42:80"}, "a 127.0.0.1:81, b 10.0.0.42:80"},
+		{"the end of a chain", two, []string{"a 127.0.0.1:81", "b 10.0.0.42:80", "b 10.0.0.21:80"}, "b 10.0.0.42:80"},
+		{"a chain into a loop", two, []string{"a 127.0.0.1:81", "b 10.0.0.42:81"}, "b 10.0.0.42:81"},
 
-		{"a chain", "{ listen = ':81', mode = 'tcp', pool = 'a' }, { listen = ':80', pool = 'b' }", []string{vip}, ""},
-		{"another protocol", "{ listen = ':80', mode = 'udp', pool = 'a' }, { listen = ':81', pool = 'b' }", []string{"a 127.0.0.1:81", "b 127.0.0.1:80"}, ""},
-		{"a chain to both protocols", "{ listen = ':80', mode = 'udp', pool = 'b' }, { listen = ':80', pool = 'b' }, { listen = ':81', pool = 'a' }", []string{vip}, ""},
-		{"another host", rules("b", "{ host = ['x.test'], set_request_headers = ['Host: y.test'], pool = 'a' }"), []string{vip}, ""},
-		{"a shorter path", rules("b", "{ path_prefix = ['/x'], replace_prefix = '/', pool = 'a' }"), []string{vip}, ""},
-		{"a mark", rules("b", "{ not_header = ['X-Pass'], set_request_headers = ['X-Pass: 2'], pool = 'a' }"), []string{vip}, ""},
-		{"the own address", rules("a", "{ source = ['10.0.0.11/32'], pool = 'b' }"), []string{vip}, ""},
-		{"a sign-in service that is spared", signIn(", not_path = ['/auth']"), []string{vip}, ""},
-		{
-			"each way for another host", rules("c", "{ host = ['x.test'], pool = 'a' }") + ", { listen = ':81', pool = 'c', rule = [{ host = ['y.test'], pool = 'b' }] }",
-			[]string{"a 127.0.0.1:81", "b 127.0.0.1:80"},
-			"",
-		},
-		{"out again by a server name", bySNI + ", { listen = ':80', pool = 'c' }", []string{"b 127.0.0.1:80", "c 10.0.0.42:443 x.example.com"}, ""},
+		{"a chain", two, []string{"a 127.0.0.1:81", "b 10.0.0.21:80"}, ""},
+		{"each other's backup", two, []string{"a 127.0.0.1:81", "a 10.0.0.22:80", "b 10.0.0.42:80", "b 10.0.0.21:80"}, ""},
+		{"through HTTP", "{ listen = ':81', mode = 'tcp', pool = 'a' }, { listen = ':80', pool = 'a' }", []string{vip}, ""},
+		{"also for HTTP", bySNI + ", { listen = ':81', pool = 'a' }", []string{vip, "b 10.0.0.21:80"}, ""},
+		{"another protocol", "{ listen = ':80', mode = 'udp', pool = 'a' }, { listen = ':81', mode = 'tcp', pool = 'b' }", []string{"a 127.0.0.1:81", "b 127.0.0.1:80"}, ""},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			if got := sift(t, new(Finder), c.frontends, c.backends...); got != c.want {
-				t.Errorf("%q is removed, want %q", got, c.want)
-			}
-		})
+		if removed, _ := sift(t, c.frontends, c.backends...); removed != c.removed {
+			t.Errorf("%s: %q is removed, want %q", c.name, removed, c.removed)
+		}
+	}
+}
+
+// The work is counted in allocations. It must not grow with the product of backends and rules.
+func TestManySecondPassesAreCheap(t *testing.T) {
+	const n = 1000
+	site := Site{Routes: []settings.Routes{{Listen: ":80"}}}
+	lists := new(ipc.Pools)
+	for i := range n {
+		name := fmt.Sprint("p", i)
+		site.Routes[0].Rules = append(site.Routes[0].Rules, route.Rule{Name: name, Hosts: []string{name}, Pool: name})
+		self := ipc.Backend{Addr: netip.MustParseAddrPort("127.0.0.1:80")}
+		lists.Pools = append(lists.Pools, ipc.PoolBackends{Name: name, Backends: []ipc.Backend{self}})
+	}
+	if allocs := testing.AllocsPerRun(1, func() { Guard(lists, site) }); allocs > 5*n || !lists.Pools[n-1].Backends[0].OwnFrontend {
+		t.Errorf("%v allocations, and the last pool is %+v", allocs, lists.Pools[n-1])
 	}
 }
