@@ -38,7 +38,7 @@ listen = ":84"
 pool = "apps"
 filter = [{ forward_auth = "signin", forward_auth_path = "/auth" }]
 [pool.signin]
-backends = ["192.168.42.42:84 nocheck"]
+backends = ["localhost:84 nocheck"]
 
 [[frontend]]
 listen = ":85"
@@ -50,7 +50,7 @@ listen = ":86"
 mode = "tcp"
 pool = "back"
 [pool.back]
-backends = ["192.168.42.42:85 nocheck"]
+backends = ["192.168.42.11:85 nocheck"]
 `
 
 func TestLoopsAreEndedAndNamed(t *testing.T) {
