@@ -96,6 +96,12 @@ func TestABackendThatSentSurplusBytesIsTrouble(t *testing.T) {
 	says(t, advice(c), "Bad:true", "app1 of pool web sent bytes that no request had asked for", "close_after_response")
 }
 
+func TestABackendThatLoopsIsTrouble(t *testing.T) {
+	c := pair()
+	c.Nodes[0].Status.Pools[0].Backends = []status.Backend{{ID: "app1", State: "up", Loops: true}}
+	says(t, advice(c), "Bad:true", "Requests of pool web went in a loop", "app1 leads back to the balancers")
+}
+
 func TestABackupThatCannotCheckTheWriterIsNoSpare(t *testing.T) {
 	c := pair()
 	says(t, advice(c), "!No spare")

@@ -231,6 +231,8 @@ func verdict(c status.Cluster, first backendView, same []backendView, rate statu
 		return who + " is down, but gets requests", "Too few backends pass their checks, so the pool uses all of them, as its panic_threshold says."
 	case first.b.Orphan != nil:
 		return who + " is up, but has no agent", first.b.Orphan.Explain()
+	case first.b.Loops:
+		return who + " leads back to the balancers", "Requests of its pool have gone in a loop. Give the app's own address, or correct the name."
 	case first.b.Full:
 		return who + " turns new clients away", "It has too many connections. It counts as up, so that it keeps its sessions and its role."
 	case rate.Errors > 0:
