@@ -29,7 +29,7 @@ func (c *checker) proxyLoops(raw *rawConfig) {
 					"give the app's own address")
 			} else if f := c.frontendAt(firstWord(t.V), hosts, pool); f != nil {
 				// Only a warning: a stored version with such a backend must load, and a host in join need not be a balancer.
-				c.warn(t.At, fmt.Sprintf("%s is a balancer's own frontend %s, which uses this pool: it is left out if requests would loop",
+				c.warn(t.At, fmt.Sprintf("%s is a balancer's own frontend %s, which uses this pool, so requests may loop",
 					firstWord(t.V), f.Name), "give the app's own address and port")
 			}
 		}
