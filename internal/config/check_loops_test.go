@@ -36,7 +36,7 @@ pool.web.backends = [%q]
 		cfg, err := Parse("tandem.toml", fmt.Appendf(nil, site, c.frontend, c.backend), nil)
 		if err != nil {
 			t.Errorf("%+v: %v", c, err)
-		} else if strings.Contains(fmt.Sprint(cfg.Warnings), "would loop") != c.loops {
+		} else if strings.Contains(fmt.Sprint(cfg.Warnings), "may loop") != c.loops {
 			t.Errorf("%+v: the warnings are %v", c, cfg.Warnings)
 		}
 	}
