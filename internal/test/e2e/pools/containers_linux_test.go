@@ -193,7 +193,7 @@ func TestContainersOnTwoHostsAreUpgradedFromTheReleasedVersion(t *testing.T) {
 	s.UntilServedBy("web1")
 
 	p.do(active, "chown 1000 config/*.key")
-	p.untilShows(active, "docker compose run --rm lb", `chown root /etc/tandem/gossip\.key`)
+	p.untilShows(active, "docker compose run --rm lb check", `chown root /etc/tandem/gossip\.key`)
 	p.do(active, p.page["Make the keys"][2]+"docker compose up -d")
 	p.untilSpareIsReady(active)
 }
