@@ -27,6 +27,8 @@ const (
 	settleTime     = 10 * time.Second // for a program to find its servers up, on a busy machine
 	retryPause     = 200 * time.Millisecond
 	restartTime    = 1500 * time.Millisecond // for which servers are away
+	restartSlack   = 400 * time.Millisecond  // a longer restart outlasts a retry that was meant to succeed
+	maxStalls      = 3                       // rounds that are repeated for that
 	concurrency    = 8                       // questions that are asked at the same time
 	firstEphemeral = 32768                   // of the ports that the kernel chooses
 	timeLimit      = 3 * time.Minute         // for all questions
@@ -262,7 +264,8 @@ func (c *comparison) askUntilCertain(ctx context.Context, q question) outcome {
 	q.From = c.source(q)
 	o := c.askBoth(ctx, q, nil)
 	for try := 0; len(o.what) > 0 && ctx.Err() == nil; try++ {
-		starting := !sameResult(o.old, o.now) && (o.now.failure != "" || o.now.status == 503) || o.old.shares != nil
+		lacksServer := o.now.failure != "" || o.now.status == 503 || o.old.status == 503
+		starting := !sameResult(o.old, o.now) && lacksServer || o.old.shares != nil
 		slow := o.old.failure == silent || o.now.failure == silent || o.old.shares != nil
 		if starting && time.Now().Before(c.settled) {
 			time.Sleep(retryPause)
@@ -390,19 +393,23 @@ func (c *comparison) compareFaults(ctx context.Context, served []outcome) error 
 		c.report.NotAsked = append(c.report.NotAsked, "a restart of the servers of "+short(strings.Join(slices.Compact(unasked), ", ")))
 	}
 	var err error
-	c.compareReach(ctx, unchecked, "while the servers restart", func(m *mock) { m.stop() }, func() {
+	c.compareReach(ctx, unchecked, "while the servers restart", func(m *mock) { m.stop() }, func(since time.Time) bool {
 		time.Sleep(restartTime)
 		err = errors.Join(err, c.old.mock.start(), c.now.mock.start())
+		return time.Since(since) < restartTime+restartSlack
 	})
-	c.compareReach(ctx, secure, "to a server with a false certificate", func(m *mock) { m.untrusted.Store(true) }, func() {})
+	c.compareReach(ctx, secure, "to a server with a false certificate", func(m *mock) { m.untrusted.Store(true) }, func(time.Time) bool { return true })
 	c.old.mock.untrusted.Store(false)
 	c.now.mock.untrusted.Store(false)
 	return err
 }
 
 // compareReach makes a fault, asks all questions at once, and calls meanwhile. A difference must show twice.
-func (c *comparison) compareReach(ctx context.Context, questions []question, how string, fault func(*mock), meanwhile func()) {
-	for try := 0; len(questions) > 0; try++ {
+// meanwhile says whether the fault has lasted as planned. After a stall of the machine it has not, and both programs
+// may fail or succeed alike.
+func (c *comparison) compareReach(ctx context.Context, questions []question, how string, fault func(*mock), meanwhile func(since time.Time) bool) {
+	for try, stalls := 0, 0; len(questions) > 0; {
+		began := time.Now()
 		fault(c.old.mock)
 		fault(c.now.mock)
 		all := make([]outcome, len(questions))
@@ -411,15 +418,20 @@ func (c *comparison) compareReach(ctx context.Context, questions []question, how
 			q.how = how
 			asking.Go(func() { all[i] = c.askBoth(ctx, q, nil) })
 		}
-		meanwhile()
+		asPlanned := meanwhile(began)
 		asking.Wait()
+		if !asPlanned && stalls < maxStalls {
+			stalls++
+			continue
+		}
+		try++
 		questions = nil
 		for _, o := range all {
 			var v verdict
 			if (o.old.got == nil) != (o.now.got == nil) {
 				v.what = []string{fmt.Sprintf("HAProxy: %s; Tandem: %s", o.old.result(), o.now.result())}
 			}
-			if len(v.what) > 0 && try == 0 {
+			if len(v.what) > 0 && try == 1 {
 				questions = append(questions, o.question)
 			} else {
 				c.recordUnlessLate(ctx, o.String(), v)
