@@ -52,7 +52,7 @@ func LoadForStart(path string, view accepted.View, o Overrides) (*Config, error)
 		}
 		return cfg, fallback.refuseCutLists(cfg)
 	}
-	if cfg := withGoodEdits(reading, Absolute(path), refusal, try); cfg != nil {
+	if cfg := withGoodEdits(reading, refusal, try); cfg != nil {
 		return cfg, nil
 	}
 	// The cause is no edit, but the mode of a file, for example.
@@ -62,21 +62,22 @@ func LoadForStart(path string, view accepted.View, o Overrides) (*Config, error)
 
 // withGoodEdits returns the configuration with those edits that can be used, or nil. A typo must not bring back a key or
 // a token that was replaced at the same time. try loads all edits but the refused ones.
-func withGoodEdits(reading accepted.Reading, home string, refusal error, try func(refused map[string]string) (*Config, error)) *Config {
+func withGoodEdits(reading accepted.Reading, refusal error, try func(refused map[string]string) (*Config, error)) *Config {
 	refused := map[string]string{}
 	for _, e := range reading.Entries {
 		if e.State == accepted.Edited {
 			refused[e.Path] = FirstLine(refusal)
 		}
 	}
-	// As a rule the fault is in the text. Then a certificate stays together with its key.
-	if why, edited := refused[home]; edited {
-		if cfg, err := try(map[string]string{home: why}); err == nil {
+	paths := slices.Sorted(maps.Keys(refused))
+	paths = paths[:min(len(paths), maxSingleEdits)]
+	// As a rule one file is at fault. Then a certificate stays together with its key.
+	for _, path := range paths {
+		if cfg, err := try(map[string]string{path: refused[path]}); err == nil {
 			return cfg
 		}
 	}
-	paths := slices.Sorted(maps.Keys(refused))
-	for _, path := range paths[:min(len(paths), maxSingleEdits)] {
+	for _, path := range paths {
 		delete(refused, path)
 		if _, err := try(refused); err != nil {
 			refused[path] = FirstLine(err)

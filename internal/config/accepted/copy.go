@@ -108,30 +108,41 @@ func (c Copy) succeededBy(digest string, file stamp, failure string) Copy {
 // lacksChange reports whether an edited text lacks a part of the change from base to accepted. Where both have
 // replaced the same lines, as in a renewed certificate, the edit's lines stand for those of the change.
 func lacksChange(edited, base, accepted []byte) bool {
-	byEdit := addedLines(base, edited)
-	replaced, missing := 0, 0
-	for line, n := range addedLines(base, accepted) {
-		switch {
-		case n > 0:
-			missing += max(0, n-byEdit[line])
-		case n < 0 && byEdit[line] >= 0: // the edit still has a line that was removed
-			return true
-		default:
-			replaced -= n
+	inEdit, inBase, inAccepted := countLines(edited), countLines(base), countLines(accepted)
+	added, present, removed := 0, 0, 0
+	for line := range inAccepted {
+		if inBase[line] == 0 {
+			added++
+			present += min(1, inEdit[line])
 		}
 	}
-	return missing > replaced+replaced/2 // the new lines may be somewhat more than the old ones
+	for line := range inBase {
+		if inAccepted[line] == 0 {
+			if inEdit[line] > 0 {
+				return true
+			}
+			removed++
+		}
+	}
+	if added+removed > 0 {
+		replaced := max(0, removed-present)
+		return added-present > replaced+replaced/2 // the new lines may be somewhat more than the old ones
+	}
+	// Lines that occur several times, such as a table's heading, say less: the edit may add or remove them elsewhere.
+	for line, n := range inAccepted {
+		if change := n - inBase[line]; change != 0 && change*(inEdit[line]-inBase[line]) <= 0 {
+			return true
+		}
+	}
+	return false
 }
 
-// addedLines returns how many more times each line occurs in next than in base. Blank space does not count.
-func addedLines(base, next []byte) map[string]int {
-	added := map[string]int{}
-	for line := range bytes.Lines(next) {
-		added[string(bytes.TrimSpace(line))]++
+// countLines returns how often each line occurs. Blank space does not count.
+func countLines(text []byte) map[string]int {
+	counts := map[string]int{}
+	for line := range bytes.Lines(text) {
+		counts[string(bytes.TrimSpace(line))]++
 	}
-	for line := range bytes.Lines(base) {
-		added[string(bytes.TrimSpace(line))]--
-	}
-	delete(added, "")
-	return added
+	delete(counts, "")
+	return counts
 }

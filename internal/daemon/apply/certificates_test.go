@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/accepted"
 	ct "github.com/tandem-lb/tandem/internal/test/certtest"
 )
 
@@ -150,3 +151,15 @@ func TestWithdrawnCredentialsStayWithdrawnInARollback(t *testing.T) {
 }
 
 const someHash = "$2y$05$c4WoMPo3SXsafkva.HHa6uXQZWr7oboPiC2bT/r7q1BB8I2s0BRqC"
+
+func TestAStartKeepsANewCertificateAndItsKeyBesideABadFile(t *testing.T) {
+	p, renewed := newPlace(t), ct.Issue(nil, "www")
+	p.install(withSite("", "site", ".key", ct.Issue(nil, "www")))
+	p.write(p.in("site.pem"), ct.PEM(renewed))
+	p.write(p.in("site.key"), renewed.KeyPEM())
+	p.write(p.in("balancer.key"), "half a ke")
+	cfg, err := config.LoadForStart(p.path, accepted.Saved, config.Overrides{Name: "lb1"})
+	if err != nil || cfg.Bundle().Sum() != withSite("", "site", ".key", renewed).Sum() {
+		t.Errorf("it starts with other files: %v", err)
+	}
+}
