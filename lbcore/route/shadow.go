@@ -3,6 +3,7 @@ package route
 import (
 	"cmp"
 	"slices"
+	"strings"
 )
 
 // This file finds rules that look right one by one, but interfere with each other.
@@ -64,13 +65,19 @@ func (t *Table) Forwards(other *Table, k int, pool string) bool {
 		inSplit := slices.ContainsFunc(r.Split, func(s Share) bool { return s.Pool == pool })
 		toPool := inSplit || len(r.Split) == 0 && r.forwards() && cmp.Or(r.Pool, t.fallback.Pool) == pool
 		switch {
-		case toPool && r.overlaps(refusal):
+		case toPool && r.overlaps(refusal) && !r.isForACME():
 			return true
 		case r.shadows(refusal):
 			return false
 		}
 	}
 	return t.fallback.Pool == pool
+}
+
+// isForACME reports whether a rule takes only the challenges of a certificate authority, which must come over HTTP.
+func (r *Rule) isForACME() bool {
+	isChallenge := func(prefix string) bool { return strings.TrimSuffix(prefix, "/") == "/.well-known/acme-challenge" }
+	return len(r.Prefixes) > 0 && every(r.Prefixes, isChallenge) && len(r.Paths) == 0 && r.Regex == ""
 }
 
 func (r *Rule) forwards() bool { return r.Status == 0 && r.Redirect == "" }
