@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/tandem-lb/tandem/internal/config/accepted"
 )
@@ -172,9 +171,3 @@ func Absolute(path string) string { return Resolve(path, filepath.Base(path)) }
 
 // AppliedDir returns the directory in which 'tandem apply' keeps what belongs to the configuration at path.
 func AppliedDir(path string) string { return accepted.Dir(Absolute(path)) }
-
-// FirstLine returns an error without its further lines, which quote the file and may have secrets.
-func FirstLine(err error) string {
-	line, _, _ := strings.Cut(err.Error(), "\n")
-	return line
-}

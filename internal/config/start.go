@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/tandem-lb/tandem/internal/config/accepted"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // maxSingleEdits limits the edits that a start tries one by one, since each try parses the whole configuration.
@@ -56,7 +57,7 @@ func LoadForStart(path string, view accepted.View, o Overrides) (*Config, error)
 		return cfg, nil
 	}
 	// The cause is no edit, but the mode of a file, for example.
-	fallback.Ignored = append(fallback.Ignored, accepted.Entry{Path: Absolute(path), Why: FirstLine(refusal)})
+	fallback.Ignored = append(fallback.Ignored, accepted.Entry{Path: Absolute(path), Why: phrase.FirstLine(refusal.Error())})
 	return fallback, nil
 }
 
@@ -66,7 +67,7 @@ func withGoodEdits(reading accepted.Reading, refusal error, try func(refused map
 	refused := map[string]string{}
 	for _, e := range reading.Entries {
 		if e.State == accepted.Edited {
-			refused[e.Path] = FirstLine(refusal)
+			refused[e.Path] = phrase.FirstLine(refusal.Error())
 		}
 	}
 	paths := slices.Sorted(maps.Keys(refused))
@@ -80,7 +81,7 @@ func withGoodEdits(reading accepted.Reading, refusal error, try func(refused map
 	for _, path := range paths {
 		delete(refused, path)
 		if _, err := try(refused); err != nil {
-			refused[path] = FirstLine(err)
+			refused[path] = phrase.FirstLine(err.Error())
 		}
 	}
 	cfg, err := try(refused)

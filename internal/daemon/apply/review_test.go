@@ -12,6 +12,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/test/configtest"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
@@ -157,7 +158,7 @@ func TestTheCommandOfARefusalMergesBothEdits(t *testing.T) {
 	file := filepath.Join(h.outside, "ann's $file.toml")
 	h.write(file, string(edited("log=warn").Text))
 	_, command, _ := strings.Cut(h.apply(file, edited("log=warn")), "\n    ")
-	if out, err := exec.Command("sh", "-c", rollout.FirstLine(command)).CombinedOutput(); err != nil {
+	if out, err := exec.Command("sh", "-c", phrase.FirstLine(command)).CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", command, err, out)
 	}
 	both := edited("port=81 log=warn")
@@ -201,7 +202,7 @@ func TestAListThatTwoBalancersAddToIsMergedByTheCommandOfTheRefusal(t *testing.T
 	}
 	h.install(with("theirs\na\nb\n"))
 	_, command, _ := strings.Cut(h.apply(h.path, with("a\nb\nmine\n")), "\n    ")
-	if out, err := exec.Command("sh", "-c", rollout.FirstLine(command)).CombinedOutput(); err != nil {
+	if out, err := exec.Command("sh", "-c", phrase.FirstLine(command)).CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", command, err, out)
 	}
 	const both = "theirs\na\nb\nmine\n"

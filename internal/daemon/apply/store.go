@@ -14,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
 
@@ -130,7 +131,7 @@ func Abandon(path, node string, why error) (bool, error) {
 		return false, nil // the reason for which it cannot start matters more
 	}
 	held := l.Trial.Held()
-	l.Drop(fmt.Sprintf("%s did not start with it: %s", node, rollout.FirstLine(why.Error())), true, time.Now())
+	l.Drop(fmt.Sprintf("%s did not start with it: %s", node, phrase.FirstLine(why.Error())), true, time.Now())
 	if cfg, err := config.LoadView(path, accepted.Only); err == nil && cfg.Bundle() != nil {
 		present := keyFilesOf(cfg.Bundle(), cfg.KeyFiles())
 		if !held {

@@ -3,6 +3,8 @@ package rollout
 import (
 	"errors"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // way is how far a balancer has come with putting one Want into effect.
@@ -38,9 +40,9 @@ func (n *Node) converge() error {
 		switch {
 		case next.Want != l.Want: // an order has come meanwhile
 		case failure != nil && next.Trial != nil:
-			next.Drop(n.name+": "+FirstLine(failure.Error()), true, n.host.Now())
+			next.Drop(n.name+": "+phrase.FirstLine(failure.Error()), true, n.host.Now())
 		case failure != nil:
-			next.Want, n.stuck = nil, FirstLine(failure.Error())
+			next.Want, n.stuck = nil, phrase.FirstLine(failure.Error())
 		default:
 			next.Want, n.stuck = nil, ""
 			if next.Trial != nil && next.Trial.Follows {
@@ -115,9 +117,9 @@ func (n *Node) reloadLive() {
 	}
 }
 
-// settle brings the disk in line with the files in effect, unless others are wanted. What an operator has loaded by
+// syncDisk brings the disk in line with the files in effect, unless others are wanted. What an operator has loaded by
 // hand becomes accepted. The draft follows only a version that is final.
-func (n *Node) settle() error {
+func (n *Node) syncDisk() error {
 	if n.current().Want != nil { // without the wait for an Accept that is under way
 		return nil
 	}

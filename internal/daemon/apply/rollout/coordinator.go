@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 const (
@@ -207,7 +209,7 @@ func (c *Coordinator) rollOut(before answers, o Order) (Result, error) {
 	}
 	t := c.newAttempt(o.ID, o.Force, before, checked)
 	if err := t.run(o, line); err != nil {
-		outcome := t.undo(FirstLine(err.Error()))
+		outcome := t.undo(phrase.FirstLine(err.Error()))
 		c.setAside(o, err, t.activated)
 		return r, fmt.Errorf("%w\n%s", err, outcome)
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // The pauses before a balancer tries a peer's version again.
@@ -51,7 +53,7 @@ func (n *Node) judge(peers []Response) (s State, lead *Response) {
 		if d.ID != v.ID || !d.Failed {
 			return false
 		}
-		s.Trouble = fmt.Sprintf("%s cannot use version %d of the configuration: %s", n.name, v.Number, FirstLine(d.Why))
+		s.Trouble = fmt.Sprintf("%s cannot use version %d of the configuration: %s", n.name, v.Number, phrase.FirstLine(d.Why))
 		return n.host.Now().Sub(d.At).Abs() < pause
 	}
 	if pauses(l.Dropped, retryAfter) || pauses(n.refused, recheckAfter) {

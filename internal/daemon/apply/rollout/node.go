@@ -3,7 +3,6 @@ package rollout
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,7 +44,7 @@ func NewNode(name string, host Host, stored Ledger) *Node {
 
 // Handle answers a request.
 func (n *Node) Handle(q Request) Response {
-	a, err := n.carryOut(q)
+	a, err := n.execute(q)
 	if err != nil {
 		a.Error = err.Error()
 	}
@@ -58,7 +57,7 @@ func (n *Node) Handle(q Request) Response {
 	a.OnDisk, a.OtherKeys = a.InEffect, n.otherKeys(a.Line, a.InEffect)
 
 	// When a command hears that the change is over, its operator can go on with the draft. Step reports an error.
-	_ = n.settle()
+	_ = n.syncDisk()
 
 	if q.Health { // after the rest, so that it is not older than InEffect
 		a.Health = n.host.Health()
@@ -67,8 +66,8 @@ func (n *Node) Handle(q Request) Response {
 	return a
 }
 
-// carryOut does what a request asks for, and returns the part of the answer that is particular to it.
-func (n *Node) carryOut(q Request) (a Response, err error) {
+// execute does what a request asks for, and returns the part of the answer that is particular to it.
+func (n *Node) execute(q Request) (a Response, err error) {
 	switch q.Op {
 	case OpInfo:
 	case OpFetch:
@@ -100,7 +99,7 @@ func (n *Node) carryOut(q Request) (a Response, err error) {
 // Step compares this balancer with its peers, and does what follows from that. It returns whether something is under
 // way; then the next step should come within a second, and else after [RestPause].
 func (n *Node) Step() (busy bool, err error) {
-	_ = n.settle() // now, since a peer that is away delays the rest; an error shows again below
+	_ = n.syncDisk() // now, since a peer that is away delays the rest; an error shows again below
 	peers := n.askPeers(Request{Op: OpInfo})
 	err = n.update(func(l *Ledger) error { n.reconcile(l, peers); return nil })
 
@@ -109,7 +108,7 @@ func (n *Node) Step() (busy bool, err error) {
 	if lead != nil {
 		n.follow(lead)
 	}
-	err = errors.Join(err, n.converge(), n.settle())
+	err = errors.Join(err, n.converge(), n.syncDisk())
 	state, _ = n.judge(peers)
 	n.host.Publish(state)
 
@@ -171,10 +170,4 @@ func (n *Node) eventBetween(was, next Ledger) (_ Event, happened bool) {
 		e.What, e.Why = Undone, next.Dropped.Why
 	}
 	return e, true
-}
-
-// FirstLine leaves out the further lines of an error, which quote the file and may have secrets.
-func FirstLine(text string) string {
-	line, _, _ := strings.Cut(text, "\n")
-	return line
 }

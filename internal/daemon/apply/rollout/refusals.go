@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // These are the reasons for which a command changes nothing, unless it is forced.
@@ -42,7 +44,7 @@ func (checked answers) findFault() bool {
 // setAside keeps a restart of this balancer from loading the files of an order.
 func (c *Coordinator) setAside(o Order, why error, tried bool) {
 	if !o.DryRun { // the command fails in any case, and the status shows what a restart would load
-		_, _ = c.Call(c.Self, Request{Op: OpSetAside, Bundle: o.Bundle, Why: FirstLine(why.Error()), Tried: tried})
+		_, _ = c.Call(c.Self, Request{Op: OpSetAside, Bundle: o.Bundle, Why: phrase.FirstLine(why.Error()), Tried: tried})
 	}
 }
 
@@ -51,7 +53,7 @@ func (c *Coordinator) setAside(o Order, why error, tried bool) {
 func (c *Coordinator) refuse(o Order, why error) error {
 	if !o.DryRun {
 		// The refusal stands without its entry.
-		_, _ = c.Call(c.Self, Request{Op: OpRefused, User: o.User, Why: FirstLine(why.Error())})
+		_, _ = c.Call(c.Self, Request{Op: OpRefused, User: o.User, Why: phrase.FirstLine(why.Error())})
 	}
 	return fmt.Errorf("%w\nnothing has changed", why)
 }

@@ -11,7 +11,7 @@ const lease = 20 * time.Second
 
 // begin stores a version as the trial. With c, the balancer follows a peer, and waits for no order.
 func (n *Node) begin(q Request, c *catchUp) error {
-	if err := n.settle(); err != nil { // the way back leads to the accepted files
+	if err := n.syncDisk(); err != nil { // the way back leads to the accepted files
 		return err
 	}
 	// The draft may have the version already. A crash must not bring it into effect before its turn, or after its failure.

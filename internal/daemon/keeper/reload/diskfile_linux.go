@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
-	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/accepted"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // Control asks whether the balancer would start again whenever it answers for the balancer's state. Reading the
@@ -152,13 +152,13 @@ func (r *Reloader) tryStart(ctx context.Context, q readRequest, running *Loaded)
 	if err != nil && p != nil && p.Config.HasFallback { // the keeper would start again, without any edit
 		if fallback, fails := try(accepted.Only); fails == nil {
 			for i, e := range fallback.Ignored {
-				fallback.Ignored[i].Why = cmp.Or(e.Why, config.FirstLine(err))
+				fallback.Ignored[i].Why = cmp.Or(e.Why, phrase.FirstLine(err.Error()))
 			}
 			p, err = fallback, nil
 		}
 	}
 	if err != nil {
-		return &status.File{Path: q.Source.File, State: status.FileBroken, Error: config.FirstLine(err)}, nil
+		return &status.File{Path: q.Source.File, State: status.FileBroken, Error: phrase.FirstLine(err.Error())}, nil
 	}
 	return &status.File{
 		Path: q.Source.File, State: status.FileGood, Ignored: p.Ignored,

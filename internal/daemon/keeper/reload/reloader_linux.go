@@ -13,6 +13,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/internal/sys/mount"
+	"github.com/tandem-lb/tandem/internal/sys/phrase"
 )
 
 // A reload (ipc/reload.go describes the messages between the processes):
@@ -465,8 +466,7 @@ func (r *Reloader) fail(why, remedy string) {
 }
 
 func (r *Reloader) refuse(order uint64, why, remedy string) {
-	reason, _, _ := strings.Cut(why, "\n") // further lines quote the file, which may have secrets
-	r.host.Log.Error("configuration not reloaded", "reason", reason)
+	r.host.Log.Error("configuration not reloaded", "reason", phrase.FirstLine(why))
 	r.supervisor.Control.Refuse(order, why, remedy)
 }
 
