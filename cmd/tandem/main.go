@@ -16,6 +16,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/tandem-lb/tandem/internal/admin/api"
@@ -69,7 +70,7 @@ const (
 
 // execute runs one command line and returns its exit code.
 func execute(args []string, out, errOut io.Writer) int {
-	root := newRoot()
+	root := rootFor(args)
 	root.SetArgs(args)
 	root.SetOut(out)
 	root.SetErr(errOut)
@@ -140,6 +141,18 @@ func eachCommand(c *cobra.Command, do func(*cobra.Command)) {
 		do(sub)
 		eachCommand(sub, do)
 	}
+}
+
+// rootFor returns the commands that a command line needs. A child of the keeper would keep all others in memory for life.
+func rootFor(args []string) *cobra.Command {
+	for _, child := range childCommands() {
+		if slices.Equal(args, []string{child.Name()}) {
+			root := &cobra.Command{Use: "tandem", SilenceErrors: true, SilenceUsage: true}
+			root.AddCommand(child)
+			return root
+		}
+	}
+	return newRoot()
 }
 
 func newRoot() *cobra.Command {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"runtime/debug"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -26,6 +27,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/internal/daemon/proxy"
 	"github.com/tandem-lb/tandem/internal/daemon/runner"
+	"github.com/tandem-lb/tandem/internal/sys/trim"
 )
 
 // runLB runs the keeper. The first SIGTERM or SIGINT ends it gracefully, the second one at once. SIGHUP reloads the
@@ -151,12 +153,13 @@ func childCommands() []*cobra.Command {
 			Short:  "the " + name + " process of 'tandem lb', which starts it",
 			Hidden: true,
 			Args:   cobra.NoArgs,
-			RunE: func(*cobra.Command, []string) error {
+			RunE: func(cmd *cobra.Command, _ []string) error {
 				f := ipc.KeeperEnd()
 				if st, err := f.Stat(); err != nil || st.Mode()&os.ModeSocket == 0 {
 					return usage("'tandem %s' is started by 'tandem lb' and does nothing by itself", name)
 				}
 				setProcessName("tandem-" + name)
+				go trim.Run(cmd.Context(), debug.FreeOSMemory)
 				level := new(slog.LevelVar)
 				if err := run(f, level, newLog(name, level)); err != nil {
 					return fmt.Errorf("%s: %w", name, err)

@@ -151,6 +151,7 @@ var parts = []part{
 	{"internal/sys/keytls", nil, "a leaf"},
 	{"internal/sys/lazyregexp", nil, "a leaf"},
 	{"internal/sys/limits", nil, "a leaf"},
+	{"internal/sys/trim", nil, "a leaf"},
 	{"internal/sys/fair", nil, "a leaf"},
 	{"internal/sys/logformat", nil, "a leaf"},
 	{"internal/sys/logqueue", nil, "a leaf"},
@@ -251,7 +252,7 @@ func TestEachArrowIsNeeded(t *testing.T) {
 }
 
 // forAll are the small leaves that every part but election may import.
-var forAll = []string{"internal/sys/backoff", "internal/sys/certchain", "internal/sys/chans", "internal/sys/checksum", "internal/sys/connlimit", "internal/sys/fair", "internal/sys/limits", "internal/sys/logformat", "internal/sys/logqueue", "internal/sys/phrase", "internal/sys/plural", "internal/sys/reqlog", "internal/sys/siteid", "internal/sys/statefile", "internal/sys/subnets"}
+var forAll = []string{"internal/sys/backoff", "internal/sys/certchain", "internal/sys/chans", "internal/sys/checksum", "internal/sys/connlimit", "internal/sys/fair", "internal/sys/limits", "internal/sys/logformat", "internal/sys/logqueue", "internal/sys/phrase", "internal/sys/plural", "internal/sys/reqlog", "internal/sys/siteid", "internal/sys/statefile", "internal/sys/subnets", "internal/sys/trim"}
 
 // allowed tells whether a file of a part may import a package of this module. Any test may import testenv to report
 // what its machine lacks. Tests that need their own network may import the lab, but only from an external test package.

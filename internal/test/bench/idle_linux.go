@@ -20,8 +20,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// idleDelay is the time in which the effects of the observers end.
-const idleDelay = 3 * time.Second
+const (
+	// idleDelay is the time in which the effects of the observers end.
+	idleDelay = 3 * time.Second
+	// idleReadings is how often the memory is read in one run.
+	idleReadings = 5
+)
 
 // An IdleReport is the result of a run of idle, and the form of its --json.
 type IdleReport struct {
@@ -157,14 +161,23 @@ func idleOnce(ctx context.Context, o options, st *stack) (used []IdleResult, err
 		return nil, err
 	}
 	began := time.Now()
-	if err := sleep(ctx, o.duration); err != nil {
-		return nil, err
+	private := make([]float64, len(before)) // the mean, since a heap grows and shrinks
+	for range idleReadings {
+		if err := sleep(ctx, o.duration/idleReadings); err != nil {
+			return nil, err
+		}
+		if used, err = s.idleUsage(active); err != nil {
+			return nil, err
+		}
+		for i, x := range used {
+			private[i] += x.private[0] / idleReadings
+		}
 	}
 	length := time.Since(began)
-	used, err = s.idleUsage(active)
-	for i := range used {
-		used[i].cpu[0] = (used[i].cpu[0] - before[i].cpu[0]) / length.Seconds() * 1000
-		used[i].wakeUps[0] = (used[i].wakeUps[0] - before[i].wakeUps[0]) / length.Seconds()
+	for i, x := range used {
+		x.cpu[0] = (x.cpu[0] - before[i].cpu[0]) / length.Seconds() * 1000
+		x.wakeUps[0] = (x.wakeUps[0] - before[i].wakeUps[0]) / length.Seconds()
+		x.once[0], x.private[0] = x.once[0]-x.private[0]+private[i], private[i]
 	}
 	return used, err
 }

@@ -7,11 +7,13 @@ import (
 	"runtime/metrics"
 	"sync"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/trim"
 )
 
 const (
-	// A heap with up to smallHeap bytes in use, as that of an idle keeper, is collected every smallHeapInterval. That takes
-	// far less than the time between two adverts.
+	// A heap with up to smallHeap bytes in use, as that of an idle keeper, is collected often. That takes far less than
+	// the time between two adverts.
 	smallHeap         = 8 << 20
 	smallHeapInterval = 20 * time.Second
 	// largeHeapInterval is the longest time between two collections of any other heap, as in the Go runtime.
@@ -33,16 +35,11 @@ func setPercent(to int) (was int) {
 // CollectSmallHeap keeps an idle keeper from growing, until ctx ends. The runtime's own collections are rare, so that
 // they seldom delay an advert when the heap is large.
 func CollectSmallHeap(ctx context.Context) {
-	for tick := time.Tick(smallHeapInterval); ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick:
-		}
+	trim.Run(ctx, func() {
 		if heapInUse() <= smallHeap {
 			collectOnOneThread()
 		}
-	}
+	})
 }
 
 // collectOnOneThread lets only one thread run Go code during a collection. Otherwise up to two threads wait in a loop for
@@ -52,7 +49,11 @@ func collectOnOneThread() {
 	collecting.Lock()
 	defer collecting.Unlock()
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	runtime.GC()
+	if heapInUse() <= smallHeap {
+		debug.FreeOSMemory()
+	} else {
+		runtime.GC() // returning much memory to the kernel would keep the only thread from the adverts
+	}
 }
 
 // CollectAfter frees what the decoding of a message of this size has left, if that is much. The runtime would let the heap grow to

@@ -42,7 +42,7 @@ func TestOnlyASmallHeapIsCollectedOften(t *testing.T) {
 		inUse   int
 		want    int64
 	}{
-		"small":                {CollectSmallHeap, 0, 15},
+		"small":                {CollectSmallHeap, 0, 1},         // it does not grow afterwards
 		"large":                {CollectSmallHeap, smallHeap, 0}, // the runtime does it
 		"small, one processor": {alone, 0, 15},
 		"large, one processor": {alone, smallHeap, 2},
