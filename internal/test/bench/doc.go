@@ -129,8 +129,8 @@
 // all their requests together, and the median of the percentiles of single seconds, which a noisy machine disturbs
 // least. Only one proxy runs at a time, or Tandem's keeper would delay the others as well.
 //
-// There, Tandem runs as a pair, and so does HAProxy with keepalived. Both balancers share one processor. On the generator's,
-// the backup would wake up together with the active's keeper, and so hide the requests which that delays. With --cpus 2,
+// There, Tandem runs as a pair, and so does HAProxy with keepalived. All processes of the active balancer share one
+// processor. The backup runs on the generator's, so the requests during which both balancers work are left out. With --cpus 2,
 // all processes but the active's proxy share the generator's processor. As the generator leaves out the requests that they
 // delay, the proxy is measured as on a machine with a second, idle core.
 //

@@ -269,7 +269,7 @@ func proxyTrial(ctx context.Context, p proxyUnderTest, s scenario, d time.Durati
 	var proxy *lab.Process
 	if p.pairs(s) {
 		pair := proxyPair{active: h, dir: dir, argv: argv, tandem: argv[0] != haproxyPath, output: output}
-		proxy, err = pair.start(ctx, l, cpus[0])
+		proxy, err = pair.start(ctx, l, cpus)
 		defer func() { err = errors.Join(err, pair.checkActive()) }()
 	} else {
 		proxy, err = h.Start(lab.Command{Args: append([]string{pinArg, cpus[0]}, argv...), Stdout: output, Stderr: output})

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,10 +37,10 @@ func (p proxyUnderTest) pairs(s scenario) bool {
 	return s.mode == loadLatency && slices.Contains([]string{ourProxy, beforeProxy, "haproxy", controlProxy}, p.name)
 }
 
-// start returns the active balancer's first process. If the pair may use two processors, the active's proxy gets the first,
-// and all other processes the second.
-func (p proxyPair) start(ctx context.Context, l *lab.Lab, cpus string) (*lab.Process, error) {
-	own, second, apart := strings.Cut(cpus, ",")
+// start returns the active balancer's first process. The backup gets the generator's processor. If the active may use two
+// processors, its proxy gets the first, and its other processes the second.
+func (p proxyPair) start(ctx context.Context, l *lab.Lab, cpus [2]string) (*lab.Process, error) {
+	own, second, apart := strings.Cut(cpus[0], ",")
 	proxy, err := p.startBalancer(p.active, 0, own)
 	if err != nil {
 		return nil, err
@@ -56,7 +55,7 @@ func (p proxyPair) start(ctx context.Context, l *lab.Lab, cpus string) (*lab.Pro
 	}
 	backup, err := l.Host("backup", backupHost)
 	if err == nil {
-		_, err = p.startBalancer(backup, 1, cmp.Or(second, own))
+		_, err = p.startBalancer(backup, 1, cpus[1])
 	}
 	return proxy, err
 }
