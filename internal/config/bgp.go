@@ -65,7 +65,7 @@ func (f *files) password(t text) string {
 		return ""
 	}
 	data, err := f.text(t.V)
-	password := strings.TrimSuffix(strings.TrimSuffix(string(data), "\n"), "\r")
+	password := strings.Trim(string(data), "\r\n")
 	switch {
 	case err == nil && password == "":
 		err = errors.New("it is empty")

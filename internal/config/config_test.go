@@ -925,6 +925,11 @@ client_ca_file = "cas.pem"
 			t.Errorf("%s: - want, + got:\n%s", how, diff)
 		}
 	}
+	files["bgp.password"] = "\nsecret\r\n\r\n"
+	if got, err := load(same, text); err != nil || cmp.Diff(want, got, compare) != "" {
+		t.Errorf("empty lines around a password: %v", err)
+	}
+	files["bgp.password"] = "secret"
 	files["cas.pem"] = strings.ReplaceAll(files["cas.pem"], "-----\n-----", "----------")
 	if got, err := load(strings.TrimSpace, text); err != nil || cmp.Diff(want, got, compare) != "" {
 		t.Errorf("two certificates on one line: %v", err)
