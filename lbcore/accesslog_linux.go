@@ -138,7 +138,7 @@ func (x *exchange) log() {
 		e.Pool = x.targetPool.name
 	}
 	if r.backend != nil {
-		e.Backend, e.BackendConns = r.backend.id, r.backend.slots[w.slot].count.current.Load()
+		e.Backend, e.BackendConns = r.backend.id, r.backend.slots.at(w.slot).count.current.Load()
 		if name := r.backend.name.Load(); name != nil {
 			e.BackendName = *name
 		}

@@ -32,7 +32,7 @@ func (x *exchange) dispatch() {
 	}
 	x.pool = x.targetPool.view.Load()
 	x.slot, x.scratch = x.w.slot, &x.w.scratch
-	n := &x.pool.slots[x.w.slot]
+	n := x.pool.slots.at(x.w.slot)
 	n.requests.Add(1)
 	n.retryWindow.request(x.w.Now())
 	// A client that has authenticated on a backend connection (NTLM, Negotiate) must return to that backend.
@@ -108,7 +108,7 @@ func (x *exchange) dispatchTo(got pickResult) {
 	case got.full:
 		x.enqueue()
 	case !x.beginPause(x.pauseForBackend(x.pool)):
-		x.pool.slots[x.w.slot].noBackend.Add(1)
+		x.pool.slots.at(x.w.slot).noBackend.Add(1)
 		x.c.count().noBackend.Add(1)
 		x.rec.setTermination(byServer, inConnect, "no_backend")
 		x.sendError(503)
@@ -118,7 +118,7 @@ func (x *exchange) dispatchTo(got pickResult) {
 func (x *exchange) countRetry() {
 	x.rec.retries++
 	x.c.count().retries.Add(1)
-	x.pool.slots[x.w.slot].retries.Add(1)
+	x.pool.slots.at(x.w.slot).retries.Add(1)
 }
 
 // startAttempt sends the request to the chosen backend. Only a first attempt may reuse an idle connection.
@@ -133,7 +133,7 @@ func (x *exchange) startAttempt(on pickResult) {
 	if x.rec.backend = b; x.rec.firstAttemptAt == 0 {
 		x.rec.firstAttemptAt = x.since
 	}
-	n := &b.slots[x.w.slot].count
+	n := &b.slots.at(x.w.slot).count
 	n.current.Add(1)
 	u := x.idleConn(b)
 	if u != nil {
@@ -282,7 +282,7 @@ func (x *exchange) recordFailure(b *Backend, kind failureKind, err error) {
 	if kind == connClosed && errors.Is(err, unix.ECONNREFUSED) {
 		return // an HTTP/2 backend has refused the stream, or sent GOAWAY: see readStream
 	}
-	b.recordFailure(&b.slots[x.w.slot].count, &x.pool.cfg.Outlier, kind, err, x.w.Now()-x.since)
+	b.recordFailure(&b.slots.at(x.w.slot).count, &x.pool.cfg.Outlier, kind, err, x.w.Now()-x.since)
 }
 
 // dropUpstream closes the exchange's backend connection, if it has one.

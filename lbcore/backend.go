@@ -53,7 +53,7 @@ type Backend struct {
 
 	// slots has one entry for each loop, written by that loop alone. The last entry is for Pool.Acquire,
 	// guarded by Pool.mu.
-	slots []backendSlot
+	slots lazySlots[backendSlot]
 
 	departures departures
 
@@ -147,7 +147,7 @@ func newBackend(p *Pool, c BackendConfig, slots int, now time.Time) *Backend {
 		socket: c.Socket,
 		host:   c.Host,
 		pool:   p,
-		slots:  make([]backendSlot, slots),
+		slots:  make(lazySlots[backendSlot], slots),
 	}
 	b.status.Store(notChecked(now))
 	b.closed.Store(c.Closed)
@@ -215,8 +215,10 @@ func (b *Backend) State() State {
 
 // inFlight returns the number of its requests under way, on all loops.
 func (b *Backend) inFlight() (n int64) {
-	for i := range b.slots {
-		n += b.slots[i].count.current.Load()
+	for i := range b.slots { // without an iterator, so that it is inlined in the policies
+		if slot := b.slots[i].Load(); slot != nil {
+			n += slot.count.current.Load()
+		}
 	}
 	return n
 }
@@ -229,16 +231,16 @@ func (b *Backend) gone() bool { return b.retired.Load() || b.maint.Load() || !b.
 
 // answers counts the connections that it has accepted, and the responses that it has sent.
 func (b *Backend) answers() (n uint64) {
-	for i := range b.slots {
-		n += b.slots[i].count.accepted.Load()
+	for slot := range b.slots.used() {
+		n += slot.count.accepted.Load()
 	}
 	return n + b.responses()
 }
 
 // responses counts the responses that it has sent.
 func (b *Backend) responses() (n uint64) {
-	for i := range b.slots {
-		c := &b.slots[i].count
+	for slot := range b.slots.used() {
+		c := &slot.count
 		for class := range c.responses {
 			n += c.responses[class].Load()
 		}
@@ -248,8 +250,8 @@ func (b *Backend) responses() (n uint64) {
 
 // received counts the bytes that all loops have received from the backend.
 func (b *Backend) received() (n uint64) {
-	for i := range b.slots {
-		n += b.slots[i].count.bytesIn.Load()
+	for slot := range b.slots.used() {
+		n += slot.count.bytesIn.Load()
 	}
 	return n
 }
@@ -374,8 +376,8 @@ func (b *Backend) snapshot() BackendSnapshot {
 	if t := b.lastError.Load(); t != nil {
 		s.LastError, s.LastErrorAt = t.kind.describe(t.err), t.at
 	}
-	for i := range b.slots {
-		s.Counters.add(&b.slots[i].count)
+	for slot := range b.slots.used() {
+		s.Counters.add(&slot.count)
 	}
 	s.Counters.Requests += s.Counters.Endings.Repeated // see countAttempt
 	return s

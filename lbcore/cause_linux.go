@@ -59,9 +59,9 @@ func (u *upstream) tlsFailure() error {
 
 // hasResponded reports whether the backend has ever given a request a valid response.
 func (b *Backend) hasResponded() bool {
-	for i := range b.slots {
-		for class := range b.slots[i].count.responses {
-			if b.slots[i].count.responses[class].Load() > 0 {
+	for slot := range b.slots.used() {
+		for class := range slot.count.responses {
+			if slot.count.responses[class].Load() > 0 {
 				return true
 			}
 		}

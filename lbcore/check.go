@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"time"
+	"unique"
 
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
@@ -48,7 +49,8 @@ type CheckConfig struct {
 	Checker Checker
 
 	prober     *check.Asker
-	errTimeout error // the error of a check that takes longer than Timeout
+	errTimeout error                  // the error of a check that takes longer than Timeout
+	identity   *unique.Handle[string] // the result of key; only the checker uses it
 }
 
 func (c CheckConfig) withDefaults(bad func(string, ...any)) CheckConfig {
@@ -65,7 +67,7 @@ func (c CheckConfig) withDefaults(bad func(string, ...any)) CheckConfig {
 	}
 	orDefault(&c.Interval, time.Second)
 	orDefault(&c.Timeout, defaultCheckTimeout)
-	c.errTimeout = checkTimeout(c.Timeout)
+	c.errTimeout, c.identity = checkTimeout(c.Timeout), new(unique.Handle[string])
 	if c.Interval < 10*time.Millisecond || c.Interval > time.Hour {
 		bad("check interval %v: want 10ms to 1h", c.Interval)
 	}

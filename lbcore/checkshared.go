@@ -21,18 +21,13 @@ type checkKey struct {
 	config unique.Handle[string]
 }
 
-// checkIdentity caches the checkKey.config of a pool. The checker computes the value on first use, so that a reload
-// does not have to wait for it.
-type checkIdentity struct {
-	from   *CheckConfig
-	config unique.Handle[string]
-}
-
-func (id *checkIdentity) of(c *CheckConfig) unique.Handle[string] {
-	if id.from != c {
-		id.from, id.config = c, unique.Make(fmt.Sprintf("%#v %d %d %d", c.Question, c.Interval, c.Jitter, c.Timeout))
+// key returns the checkKey.config of c. The checker computes it on first use, so that a reload does not have to wait
+// for it.
+func (c *CheckConfig) key() unique.Handle[string] {
+	if *c.identity == (unique.Handle[string]{}) {
+		*c.identity = unique.Make(fmt.Sprintf("%#v %d %d %d", c.Question, c.Interval, c.Jitter, c.Timeout))
 	}
-	return id.config
+	return *c.identity
 }
 
 // sharedCheck is the state of the latest check for all backends with the same checkKey.
@@ -53,7 +48,7 @@ type checkResult struct {
 
 // share attaches b to the sharedCheck that fits its current configuration, or detaches b if its check cannot be shared.
 func (c *checker) share(b *Backend, v *poolView) {
-	s, key := &b.checking, checkKey{b.addr, uint16(b.checkPort.Load()), b.pool.checkID.of(&v.cfg.Check)}
+	s, key := &b.checking, checkKey{b.addr, uint16(b.checkPort.Load()), v.cfg.Check.key()}
 	can := v.cfg.Check.Checker == nil && v.checkTLS == nil && b.socket == "" && !v.probesPort(b)
 	if can && s.shared != nil && s.shared.key == key {
 		return

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"reflect"
 	"runtime"
 	"slices"
 	"strings"
@@ -540,10 +541,36 @@ func (c PoolConfig) withDefaults() (PoolConfig, error) {
 	return c, errors.Join(errs...)
 }
 
+// completePools fills in the defaults of a set of pools, and validates it. The pools of a large site mostly differ only
+// in their names. So a pool that is like the one before shares its result, with that pool's Name in it.
+func completePools(pools []PoolConfig) ([]*PoolConfig, error) {
+	var given, last PoolConfig // this pool and the one before, without their names
+	var shared *PoolConfig     // the result for last; nil if it cannot be shared
+	complete := func(c PoolConfig) (*PoolConfig, error) {
+		given = c
+		given.Name = ""
+		if shared != nil && c.Name != "" && c.canBeShared() && reflect.DeepEqual(&given, &last) {
+			return shared, nil
+		}
+		own, err := c.withDefaults()
+		if last, shared = given, nil; err == nil && c.canBeShared() {
+			shared = &own
+		}
+		return &own, err
+	}
+	return validateSet(pools, complete, func(c PoolConfig) string { return c.Name })
+}
+
+// canBeShared reports whether c consists of plain values, none of which depends on its Name as sticky cookies do.
+func (c *PoolConfig) canBeShared() bool {
+	hasTLS := c.TLS != nil || c.Check.TLS != nil
+	return !hasTLS && c.Sticky == nil && c.Check.Checker == nil
+}
+
 // Validate reports everything that SetPools and SetFrontends would refuse in these sets, except for the
 // system's errors about listeners. It changes nothing.
 func (p *Proxy) Validate(pools []PoolConfig, frontends []FrontendConfig) error {
-	_, poolsErr := validateSet(pools, PoolConfig.withDefaults, func(c PoolConfig) string { return c.Name })
+	_, poolsErr := completePools(pools)
 	_, frontendsErr := validateSet(frontends, FrontendConfig.withDefaults, func(c FrontendConfig) string { return c.Name })
 	if err := errors.Join(poolsErr, frontendsErr); err != nil {
 		return fmt.Errorf("lbcore: %w", err)

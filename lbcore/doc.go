@@ -54,7 +54,8 @@
 //   - Share the counts of rate and connection limits: [Proxy.CollectSpent], [Proxy.CollectBuckets],
 //     [Proxy.LowerBuckets], [Proxy.CollectOpen], [Proxy.SetOpenElsewhere], [Proxy.SourceLimitIDs].
 //   - Agree on the selected backend: [Pool.SetPeerView], [Pool.Succeed].
-//   - Observe often, or thousands of backends: [Proxy.Summary] with [Pool.Backends], [Proxy.Answered],
+//   - Observe often, or thousands of backends: [Proxy.Summary] with [Pool.Backends], or for thousands of pools
+//     [Proxy.SnapshotWithoutPools] with [Proxy.Pools] and [Pool.Summary]; [Proxy.Answered],
 //     [Proxy.DrainingRequests], [Proxy.MemoryLow], [Proxy.FilesLow], [Proxy.FilesExhausted], [Proxy.Shortage].
 //   - Carry out an operator's commands: [Proxy.SetMaxConn], [Proxy.CheckNow], [Pool.SetMaintenance], [Pool.KeepShare].
 //

@@ -324,8 +324,8 @@ type Holdings struct{ Places, Attempts int64 }
 func Held(p *Proxy) (h Holdings) {
 	eachBackend(p, func(b *Backend) {
 		h.Places += int64(b.reservations.Load())
-		for i := range b.slots {
-			h.Attempts += b.slots[i].count.current.Load()
+		for slot := range b.slots.used() {
+			h.Attempts += slot.count.current.Load()
 		}
 	})
 	return h
@@ -335,10 +335,10 @@ func Held(p *Proxy) (h Holdings) {
 func Leaked(p *Proxy) Holdings {
 	h := Held(p)
 	eachBackend(p, func(b *Backend) {
-		for i := range b.slots {
-			orphans := int64(b.slots[i].conns.orphans.n)
+		for slot := range b.slots.used() {
+			orphans := int64(slot.conns.orphans.n)
 			h.Attempts, h.Places = h.Attempts-orphans, h.Places-orphans
-			for u := b.slots[i].conns.busy.first; u != nil; u = u.next {
+			for u := slot.conns.busy.first; u != nil; u = u.next {
 				if u.x == nil || u.x.up != u && u.x.hedgedConn != u {
 					continue
 				}
@@ -378,7 +378,7 @@ func Orphans(p *Proxy) (n int) {
 	var backends []*Backend
 	eachBackend(p, func(b *Backend) { backends = append(backends, b) })
 	for _, b := range backends {
-		n += sum(p, func(w *worker) int { return b.slots[w.slot].conns.orphans.n })
+		n += sum(p, func(w *worker) int { return b.slots.at(w.slot).conns.orphans.n })
 	}
 	return n
 }

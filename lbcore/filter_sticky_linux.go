@@ -20,7 +20,7 @@ func (x *exchange) stickyBackend(pool *poolView) *Backend {
 	if pool.sticky == nil {
 		return nil
 	}
-	n := &pool.slots[x.w.slot].sticky
+	n := &pool.slots.at(x.w.slot).sticky
 	counter := &n.absent
 	for i := range x.req.NumFields() {
 		name, value := x.req.Field(i)

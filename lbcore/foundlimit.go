@@ -69,8 +69,8 @@ func (f *limitFinder) load() overload.Load {
 		Answers: b.responses(),
 		MaxWait: b.pool.queueState().maxWait,
 	}
-	for i := range b.slots {
-		n := &b.slots[i].count
+	for slot := range b.slots.used() {
+		n := &slot.count
 		current := n.current.Load()
 		load.InFlight += int(current)
 		load.Ended += n.requests.Load() + n.endings.repeated.Load() - uint64(current)

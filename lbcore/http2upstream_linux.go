@@ -71,7 +71,7 @@ func (u *upstream) startHTTP2() {
 
 // openStream returns a new stream on an existing connection to b, or nil.
 func (w *worker) openStream(b *Backend, secure bool, serverName string) *upstream {
-	for _, t := range b.slots[w.slot].conns.h2 {
+	for _, t := range b.slots.at(w.slot).conns.h2 {
 		if t.u.serverName != serverName {
 			continue
 		}

@@ -109,11 +109,11 @@ func (d *departures) canDropOldest(w []departure, now time.Duration) bool {
 // all backends hang, the pool sees that sooner, since it counts the departures of all of them.
 func (p *Pool) addDeparture(b *Backend, now time.Duration) (failure bool) {
 	var byPool, byBackend uint64
-	for i := range p.slots {
-		byPool += p.slots[i].outcomes[outcomeServed].Load()
+	for slot := range p.slots.used() {
+		byPool += slot.outcomes[outcomeServed].Load()
 	}
-	for i := range b.slots {
-		byBackend += b.slots[i].count.outcomes[outcomeServed].Load()
+	for slot := range b.slots.used() {
+		byBackend += slot.count.outcomes[outcomeServed].Load()
 	}
 	failure = p.departures.add(byPool, now)
 	return b.departures.add(byBackend, now) || failure

@@ -34,10 +34,10 @@ func (x *exchange) countOutcome() {
 	}
 	x.c.count().outcomes[o].Add(1)
 	if x.pool != nil {
-		x.pool.slots[x.w.slot].outcomes[o].Add(1)
+		x.pool.slots.at(x.w.slot).outcomes[o].Add(1)
 	}
 	if b := x.rec.backend; b != nil {
-		b.slots[x.w.slot].count.outcomes[o].Add(1)
+		b.slots.at(x.w.slot).count.outcomes[o].Add(1)
 	}
 }
 
@@ -129,7 +129,7 @@ func (x *exchange) gaveUp() bool {
 // only close the connection after the client has.
 func (x *exchange) tcpOutcome() outcome {
 	r, t := &x.rec, &x.tunnel
-	neverAnswers := r.backend.slots[x.w.slot].count.bytesIn.Load() == 0
+	neverAnswers := r.backend.slots.at(x.w.slot).count.bytesIn.Load() == 0
 	switch {
 	case r.out > 0:
 		return outcomeServed
@@ -152,9 +152,9 @@ func (x *exchange) countEnding() {
 	if x.pool == nil {
 		return
 	}
-	x.countEndingIn(&x.pool.slots[x.w.slot].endings)
+	x.countEndingIn(&x.pool.slots.at(x.w.slot).endings)
 	if b := x.rec.backend; b != nil {
-		x.countEndingIn(&b.slots[x.w.slot].count.endings)
+		x.countEndingIn(&b.slots.at(x.w.slot).count.endings)
 	}
 }
 
@@ -162,7 +162,7 @@ func (x *exchange) countEnding() {
 // repeated, and any other attempt its counter requests. A snapshot reports the sum of the two as Requests. Since an
 // attempt changes only one of them, Requests minus Repeated never decreases between snapshots.
 func (x *exchange) countAttempt(b *Backend) {
-	pool, n := &x.pool.slots[x.w.slot].endings, &b.slots[x.w.slot].count
+	pool, n := &x.pool.slots.at(x.w.slot).endings, &b.slots.at(x.w.slot).count
 	switch last := x.rec.backend; {
 	case last == nil, !x.isRetry() && !x.redialed:
 		n.requests.Add(1)
@@ -171,7 +171,7 @@ func (x *exchange) countAttempt(b *Backend) {
 		n.endings.repeated.Add(1)
 	default:
 		pool.moved.Add(1)
-		last.slots[x.w.slot].count.endings.moved.Add(1)
+		last.slots.at(x.w.slot).count.endings.moved.Add(1)
 		n.requests.Add(1)
 	}
 }

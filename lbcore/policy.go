@@ -11,8 +11,8 @@ import (
 )
 
 // policy picks one of the available backends; there is always at least one. Each loop has its own policy, so
-// Pick needs no lock. It must not block or allocate. key is a hash of what the request should stick to; some
-// policies ignore it.
+// Pick needs no lock. It must not block, and may allocate only at its first look at a backend. key is a hash of what
+// the request should stick to; some policies ignore it.
 type policy interface {
 	Pick(avail []*Backend, key uint64) *Backend
 }
@@ -36,16 +36,20 @@ func (r roundRobin) Pick(avail []*Backend, _ uint64) *Backend {
 // nextInTurn makes one pick of smooth weighted round robin, with the credits that the backends have for one loop.
 func nextInTurn(avail []*Backend, slot int) *Backend {
 	var best *Backend
+	var most *backendSlot // that of best
 	total := 0
 	for _, b := range avail {
 		w := int(b.weight.Load())
 		total += w
-		b.slots[slot].credit += w
-		if best == nil || b.slots[slot].credit > best.slots[slot].credit {
-			best = b
+		own := b.slots[slot].Load() // a call of at for each backend would double the time of a pick
+		if own == nil {
+			own = b.slots.at(slot)
+		}
+		if own.credit += w; best == nil || own.credit > most.credit {
+			best, most = b, own
 		}
 	}
-	best.slots[slot].credit -= total
+	most.credit -= total
 	return best
 }
 
@@ -308,7 +312,7 @@ func (t *strideScheduler) next(avail []*Backend) *Backend {
 	first := t.heap[0]
 	b := t.list[first.i]
 	first.at += stride(b)
-	b.slots[t.slot].turn = first.at
+	b.slots.at(t.slot).turn = first.at
 	t.heap[0] = first
 	t.down(0)
 	return b
@@ -327,9 +331,9 @@ func (t *strideScheduler) reset(avail []*Backend) {
 	for i, b := range avail {
 		at := now
 		if !fresh { // a new scheduler must ignore the turns that an earlier scheduler stored in the backends
-			at = min(max(b.slots[t.slot].turn, now), now+stride(b))
+			at = min(max(b.slots.at(t.slot).turn, now), now+stride(b))
 		}
-		b.slots[t.slot].turn = at
+		b.slots.at(t.slot).turn = at
 		t.heap = append(t.heap, turn{at, int32(i)})
 	}
 	for i := len(t.heap)/2 - 1; i >= 0; i-- {

@@ -105,7 +105,7 @@ func TestLeastConnPicksTheLeastBusyOfItsWeight(t *testing.T) {
 	} {
 		list := backends(tc.weights...)
 		for i, n := range tc.busy {
-			list[i].slots[1].count.current.Store(n)
+			list[i].slots.at(1).count.current.Store(n)
 		}
 		if got := picks(leastConn{}, list, len(tc.want)); got != tc.want {
 			t.Errorf("weights %v, busy %v: %s, want %s", tc.weights, tc.busy, got, tc.want)
@@ -116,7 +116,7 @@ func TestLeastConnPicksTheLeastBusyOfItsWeight(t *testing.T) {
 func TestLeastConnSpreadsWhatStays(t *testing.T) {
 	list := backends(4, 2, 1)
 	for range 70 {
-		leastConn{}.Pick(list, 0).slots[0].count.current.Add(1)
+		leastConn{}.Pick(list, 0).slots.at(0).count.current.Add(1)
 	}
 	for i, want := range []int64{40, 20, 10} {
 		if got := list[i].inFlight(); got != want {
@@ -229,16 +229,16 @@ func TestLeastConnOfManyAvoidsTheBusy(t *testing.T) {
 	for i, b := range list {
 		b.weight.Store(100)
 		if i%2 == 0 {
-			b.slots[1].count.current.Store(50)
+			b.slots.at(1).count.current.Store(50)
 		}
 	}
 	p := newPolicy(&PoolConfig{Policy: "leastconn"}, 0)
 	for range 1000 {
 		b := p.Pick(list, 0)
-		if b.slots[1].count.current.Load() == 50 {
+		if b.slots.at(1).count.current.Load() == 50 {
 			t.Fatal("a busy one was picked")
 		}
-		b.slots[0].count.current.Add(1)
+		b.slots.at(0).count.current.Add(1)
 	}
 	for i := 1; i < len(list); i += 2 {
 		if n := list[i].inFlight(); n < 5 || n > 15 {
@@ -424,7 +424,7 @@ func TestABoundedHashGivesNoBackendMoreThanItsFactor(t *testing.T) {
 			if rng.IntN(2) == 0 {
 				key = 42 // half of all requests have this key
 			}
-			h.Pick(list, key).slots[rng.IntN(2)].count.current.Add(1)
+			h.Pick(list, key).slots.at(rng.IntN(2)).count.current.Add(1)
 			total++
 		}
 		slack := int64(0)
@@ -446,7 +446,7 @@ func TestAnUnboundedHashIsFaithful(t *testing.T) {
 	first := h.Pick(list, 7)
 	for range 100 {
 		b := h.Pick(list, 7)
-		b.slots[0].count.current.Add(1)
+		b.slots.at(0).count.current.Add(1)
 		if b != first {
 			t.Fatalf("the key went to %s and to %s", first.ID(), b.ID())
 		}
@@ -474,7 +474,7 @@ func TestTheBetterOfTwoKeepsTheGreatestLoadNearTheMean(t *testing.T) {
 	list := named(100, nil)
 	p := newRandom(rng)
 	for range 10_000 { // 100 each are expected; with a single choice, some would get 130 and more
-		p.Pick(list, 0).slots[rng.IntN(2)].count.current.Add(1)
+		p.Pick(list, 0).slots.at(rng.IntN(2)).count.current.Add(1)
 	}
 	for _, b := range list {
 		if n := b.inFlight(); n < 90 || n > 106 {
@@ -486,7 +486,7 @@ func TestTheBetterOfTwoKeepsTheGreatestLoadNearTheMean(t *testing.T) {
 func TestRandomNeverPicksTwiceTheSameOfTwo(t *testing.T) {
 	p := newRandom(randomSeed(t))
 	list := named(2, nil)
-	list[0].slots[0].count.current.Store(5)
+	list[0].slots.at(0).count.current.Store(5)
 	for range 200 {
 		if b := p.Pick(list, 0); b != list[1] {
 			t.Fatal("the busier one of two was picked")

@@ -19,7 +19,7 @@ type Pool struct {
 	name  string
 	proxy *Proxy
 	view  atomic.Pointer[poolView] // what loops read
-	slots []poolSlot               // one per loop
+	slots lazySlots[poolSlot]      // one per loop
 
 	departures departures
 	failureLog logLimiter
@@ -29,13 +29,12 @@ type Pool struct {
 	foundLimits atomic.Int64 // how many of its backends have a foundLimit now
 
 	ejectRefused atomic.Uint64
-	keepsShare   atomic.Bool   // see KeepShare
-	carriesTCP   atomic.Bool   // the pool has carried a TCP session, so using a backup could split the writes to a database
-	checkID      checkIdentity // identifies the pool's check configuration; only the checker uses it
+	keepsShare   atomic.Bool // see KeepShare
+	carriesTCP   atomic.Bool // the pool has carried a TCP session, so using a backup could split the writes to a database
 
-	mu              sync.Mutex // guards the fields below, and the last slot (Acquire's) of each backend and of policies
-	cfg             *PoolConfig
-	policies        []policy // one per slot
+	mu              sync.Mutex  // guards the fields below, and the last slot (Acquire's) of each backend and of policies
+	cfg             *PoolConfig // may be shared, with the Name of another pool: see completePools
+	policies        []policy    // one per slot
 	tls             *tlsClient
 	checkTLS        *tlsClient
 	backends        []*Backend
@@ -66,8 +65,8 @@ type poolView struct {
 	tls      *tlsClient // nil: no TLS
 	checkTLS *tlsClient // for checks; nil: no TLS
 	tiers
-	sticky *stickyView // nil: no sticky sessions
-	slots  []poolSlot  // shared with the Pool: unlike the rest of this view, these counters change
+	sticky *stickyView         // nil: no sticky sessions
+	slots  lazySlots[poolSlot] // shared with the Pool: unlike the rest of this view, these counters change
 
 	listed       bool          // Pool.Set has been called at least once
 	awaitedUntil time.Duration // until this time (loops' clock), a request that finds no backend waits for one
@@ -90,8 +89,8 @@ type poolSlot struct {
 	_                               [64]byte // keeps the next slot, of another core, out of the cache line
 }
 
-func newPool(p *Proxy, cfg PoolConfig) *Pool {
-	pool := &Pool{name: cfg.Name, proxy: p, cfg: &cfg, slots: make([]poolSlot, p.slots())}
+func newPool(p *Proxy, name string, cfg *PoolConfig) *Pool {
+	pool := &Pool{name: name, proxy: p, cfg: cfg, slots: make(lazySlots[poolSlot], p.slots())}
 	pool.reentry.mark = newPassMark()
 	pool.choosePolicies()
 	pool.configureTLS()
@@ -295,10 +294,10 @@ func (p *Pool) publishLater() {
 }
 
 // reconfigure replaces the pool's configuration. Running health checks use the new one from their next round on.
-func (p *Pool) reconfigure(cfg PoolConfig) {
+func (p *Pool) reconfigure(cfg *PoolConfig) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.cfg = &cfg
+	p.cfg = cfg
 	p.choosePolicies()
 	p.configureTLS()
 	p.publish()
@@ -373,7 +372,7 @@ func (p *Pool) pickOutside(want pickRequest) pickResult {
 }
 
 // outsideCounts returns the counters of the last slot, for the requests that are made outside the loops.
-func (b *Backend) outsideCounts() *backendCounts { return &b.slots[len(b.slots)-1].count }
+func (b *Backend) outsideCounts() *backendCounts { return &b.slots.at(len(b.slots) - 1).count }
 
 func newLease(got pickResult) *Lease {
 	c := got.b.outsideCounts()
@@ -424,8 +423,8 @@ func (v *poolView) snapshotOf(b *Backend, inherited map[string]int64) BackendSna
 	return s
 }
 
-// summary is snapshot without the backends.
-func (p *Pool) summary() PoolSnapshot {
+// Summary returns the pool's snapshot without its backends, which [Pool.Backends] yields.
+func (p *Pool) Summary() PoolSnapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.totals()
@@ -439,8 +438,8 @@ func (p *Pool) totals() PoolSnapshot {
 	s.LongestWait, s.MaxWait, s.Overloaded = queue.longestWait, queue.maxWait, queue.overloaded()
 	s.KeepPresent = p.cfg.KeepPresent
 	s.CloseOnDown, s.Failback, s.Present, s.InMaintenance = p.cfg.CloseOnDown, p.cfg.Failback, p.present.id, p.inMaintenance()
-	for i := range p.slots {
-		s.Counters.add(&p.slots[i])
+	for slot := range p.slots.used() {
+		s.Counters.add(slot)
 	}
 	s.Outages = p.outages
 	s.Counters.EjectionsRefused = p.ejectRefused.Load()

@@ -278,7 +278,7 @@ func TestWhoIsGivenRequests(t *testing.T) {
 func TestASummaryAndTheBackendsMakeASnapshot(t *testing.T) {
 	p := testPool(t)
 	set(t, p, at("a", 1), at("b", 2))
-	p.backends[0].slots[0].count.latency.observe(time.Second)
+	p.backends[0].slots.at(0).count.latency.observe(time.Second)
 	got := p.proxy.Summary()
 	for b := range p.Backends() {
 		got.Pools[0].Backends = append(got.Pools[0].Backends, *b)

@@ -41,8 +41,8 @@ func (e *engine) freeWorker(b *Backend) {
 	}
 	b.workersWanted.Add(1)
 	for _, w := range e.workers {
-		slot := &b.slots[w.slot]
-		if slot.count.conns.Load() <= slot.count.current.Load() {
+		slot := b.slots[w.slot].Load()
+		if slot == nil || slot.count.conns.Load() <= slot.count.current.Load() {
 			continue
 		}
 		w.Post(func() {

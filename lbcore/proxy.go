@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -34,6 +35,7 @@ type Proxy struct {
 	started   bool
 	ended     bool
 	pools     map[string]*Pool
+	byName    []*Pool // the same pools, sorted; replaced, never modified
 	frontends map[string]*frontend
 	adopted   netListeners
 	limits    sharedLimits
@@ -109,19 +111,20 @@ func (p *Proxy) Run(ctx context.Context) error {
 // pool that is left out lets its requests in flight end. All errors are reported at once, and then nothing is
 // changed.
 func (p *Proxy) SetPools(pools []PoolConfig) error {
-	set, err := validateSet(pools, PoolConfig.withDefaults, func(c PoolConfig) string { return c.Name })
+	set, err := completePools(pools)
 	if err != nil {
 		return fmt.Errorf("lbcore: %w", err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	next := make(map[string]*Pool, len(set))
-	for _, c := range set {
-		if pool := p.pools[c.Name]; pool != nil {
+	for i, c := range set {
+		name := pools[i].Name
+		if pool := p.pools[name]; pool != nil {
 			pool.reconfigure(c)
-			next[c.Name] = pool
+			next[name] = pool
 		} else {
-			next[c.Name] = newPool(p, c)
+			next[name] = newPool(p, name, c)
 		}
 	}
 	for name, pool := range p.pools {
@@ -130,6 +133,7 @@ func (p *Proxy) SetPools(pools []PoolConfig) error {
 		}
 	}
 	p.pools = next
+	p.byName = slices.SortedFunc(maps.Values(next), func(a, b *Pool) int { return cmp.Compare(a.name, b.name) })
 	for _, f := range p.frontends {
 		cfg := f.view.Load().cfg
 		f.configure(cfg, p.pools, f.view.Load().vouched)
@@ -237,6 +241,14 @@ func (p *Proxy) Pool(name string) *Pool {
 	return p.pools[name]
 }
 
+// Pools yields the pools by name. With [Pool.Summary] and [Pool.Backends], a caller can read a large site piece by
+// piece, without the memory that a Snapshot takes.
+func (p *Proxy) Pools() iter.Seq[*Pool] {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Values(p.byName)
+}
+
 // Changes returns a channel that signals when a backend's state or the configuration has changed, and when a backend
 // that is up fails its first check. Several changes may be merged into one signal.
 func (p *Proxy) Changes() <-chan struct{} { return p.changes }
@@ -249,7 +261,10 @@ func (p *Proxy) notifyChange() {
 func (p *Proxy) Snapshot() Snapshot { return p.snapshot((*Pool).snapshot) }
 
 // Summary is like Snapshot, but leaves out PoolSnapshot.Backends. [Pool.Backends] yields the backends one by one.
-func (p *Proxy) Summary() Snapshot { return p.snapshot((*Pool).summary) }
+func (p *Proxy) Summary() Snapshot { return p.snapshot((*Pool).Summary) }
+
+// SnapshotWithoutPools is like Snapshot, but leaves out Snapshot.Pools. [Proxy.Pools] yields the pools one by one.
+func (p *Proxy) SnapshotWithoutPools() Snapshot { return p.snapshot(nil) }
 
 func (p *Proxy) snapshot(of func(*Pool) PoolSnapshot) Snapshot {
 	p.mu.Lock()
@@ -261,9 +276,11 @@ func (p *Proxy) snapshot(of func(*Pool) PoolSnapshot) Snapshot {
 		one.Counters.Backlog = backlogs[f.name]
 		s.Frontends = append(s.Frontends, one)
 	}
-	s.Pools = slices.Grow(s.Pools, len(p.pools))
-	for _, name := range slices.Sorted(maps.Keys(p.pools)) {
-		s.Pools = append(s.Pools, of(p.pools[name]))
+	if of != nil {
+		s.Pools = slices.Grow(s.Pools, len(p.byName))
+		for _, pool := range p.byName {
+			s.Pools = append(s.Pools, of(pool))
+		}
 	}
 	slices.SortFunc(s.Frontends, func(a, b FrontendSnapshot) int { return cmp.Compare(a.Name, b.Name) })
 	return s
@@ -285,8 +302,8 @@ func (p *Proxy) Answered() (n uint64) {
 }
 
 // validateSet fills in defaults and validates a set; the error lists everything that is wrong.
-func validateSet[T any](set []T, complete func(T) (T, error), name func(T) string) ([]T, error) {
-	out := make([]T, len(set))
+func validateSet[T, U any](set []T, complete func(T) (U, error), name func(T) string) ([]U, error) {
+	out := make([]U, len(set))
 	seen := make(map[string]bool, len(set))
 	var errs []error
 	for i, c := range set {

@@ -37,7 +37,7 @@ func (x *exchange) enqueue() {
 	default:
 		x.w.engine.workers[refused.want.slot].Post(refused.proceed)
 	}
-	p.slots[x.w.slot].queued.Add(1)
+	p.slots.at(x.w.slot).queued.Add(1)
 	x.queueEntry = e
 	x.w.Wheel.Set(&e.timer, e, x.w.Now()+timeout)
 	x.w.engine.wakeQueue(p) // a backend may have got room since this request found all of them full
@@ -102,14 +102,14 @@ func (e *queueEntry) decided() {
 }
 
 func (x *exchange) refuseAsFull() {
-	x.pool.slots[x.w.slot].queueFull.Add(1)
+	x.pool.slots.at(x.w.slot).queueFull.Add(1)
 	x.c.count().queueFull.Add(1)
 	x.rec.setTermination(byServer, inQueue, "queue_full")
 	x.sendError(503)
 }
 
 func (x *exchange) refuseAsLate() {
-	x.pool.slots[x.w.slot].shed.Add(1)
+	x.pool.slots.at(x.w.slot).shed.Add(1)
 	x.c.count().shed.Add(1)
 	x.rec.setTermination(byServerTimeout, inQueue, "overload")
 	page := x.errorPage(503)
@@ -122,7 +122,7 @@ func (x *exchange) refuseAsLate() {
 func (e *queueEntry) Expired() {
 	x, c := e.x, e.x.c
 	x.leaveQueue()
-	x.pool.slots[x.w.slot].queueTimeout.Add(1)
+	x.pool.slots.at(x.w.slot).queueTimeout.Add(1)
 	c.count().queueTimeout.Add(1)
 	x.rec.setTermination(byServerTimeout, inQueue, "queue_timeout")
 	x.sendError(503)

@@ -229,7 +229,7 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 	class := min(p.Status/100, 5)
 	x.c.count().responses[class].Add(1)
 	x.up.count().responses[class].Add(1)
-	x.pool.slots[x.w.slot].responses[class].Add(1)
+	x.pool.slots.at(x.w.slot).responses[class].Add(1)
 	if final {
 		x.countResponseLoad(p.Status)
 		x.responseStarted = true
@@ -243,7 +243,7 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 		took := x.w.Now() - x.since
 		x.up.observeResponseTime(took)
 		x.up.count().latency.observe(took)
-		x.pool.slots[x.w.slot].latency.observe(took)
+		x.pool.slots.at(x.w.slot).latency.observe(took)
 		x.toClient.framing = framing.Kind
 		x.toClient.body.Reset(body, 0, true)
 		x.toClient.body.KeepTrailers()

@@ -62,7 +62,7 @@ func (s *retryWindow) retry(now time.Duration, b *RetryBudget, loops int) bool {
 
 // spendRetry charges one retry to the budget of a loop's slot, and reports whether the budget allowed it.
 func (v *poolView) spendRetry(slot int) bool {
-	n, loops := &v.slots[slot], len(v.slots)-1
+	n, loops := v.slots.at(slot), len(v.slots)-1
 	if b := v.cfg.RetryBudget; b == nil || n.retryWindow.retry(v.pool.proxy.engine.now(), b, loops) {
 		return true
 	}

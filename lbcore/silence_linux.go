@@ -132,7 +132,7 @@ func (w *worker) backendGone(b *Backend) {
 
 // eachWaiting calls f with the connections to b on which no byte of a response has come. f may close its connection.
 func (w *worker) eachWaiting(b *Backend, f func(*upstream)) {
-	for u := b.slots[w.slot].conns.busy.first; u != nil; {
+	for u := b.slots.at(w.slot).conns.busy.first; u != nil; {
 		next := u.next
 		if x := u.x; x != nil && !x.gotResponseByte {
 			c := x.c

@@ -202,7 +202,7 @@ func (s *sim) exchange(r *simRequest, state retryState) {
 	p, tcp := s.pool, s.Clients == simTCP
 	state.slot = len(p.slots) - 1
 	p.mu.Lock()
-	p.slots[state.slot].retryWindow.request(p.proxy.engine.now())
+	p.slots.at(state.slot).retryWindow.request(p.proxy.engine.now())
 	p.mu.Unlock()
 	next := nextStep{pickResult: p.pickOutside(state.pickRequest)}
 	for {

@@ -160,7 +160,7 @@ func (s *subrequest) end(late []*subclient, cause error) {
 // blameDelay records a timeout for the backend or the queue for which the exchange is waiting.
 func (x *exchange) blameDelay(cause error) {
 	if x.queued() {
-		x.pool.slots[x.w.slot].queueTimeout.Add(1)
+		x.pool.slots.at(x.w.slot).queueTimeout.Add(1)
 	}
 	if u := x.up; u != nil {
 		kind := serverTimeout

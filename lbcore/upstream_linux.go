@@ -89,7 +89,7 @@ func (u *upstream) unlink() {
 	l.n--
 }
 
-func (u *upstream) slot() *backendSlot    { return &u.b.slots[u.w.slot] }
+func (u *upstream) slot() *backendSlot    { return u.b.slots.at(u.w.slot) }
 func (u *upstream) count() *backendCounts { return &u.slot().count }
 
 // connect begins a connection for x. If that fails immediately, it calls x.failed and returns nil.
@@ -163,7 +163,7 @@ func (u *upstream) guard() {
 
 // popIdle returns the connection to b that was used last of those for serverName, or nil.
 func (w *worker) popIdle(b *Backend, serverName string) *upstream {
-	u := b.slots[w.slot].conns.idle.first
+	u := b.slots.at(w.slot).conns.idle.first
 	for u != nil && u.serverName != serverName {
 		u = u.next
 	}
@@ -524,7 +524,7 @@ func (u *upstream) socket() int {
 
 // closeIdle closes the idle connections to b.
 func (w *worker) closeIdle(b *Backend) {
-	conns := &b.slots[w.slot].conns
+	conns := &b.slots.at(w.slot).conns
 	for conns.idle.first != nil {
 		conns.idle.first.close()
 	}
@@ -539,7 +539,7 @@ func (w *worker) closeIdle(b *Backend) {
 // closeBackend closes all connections to b, with those of their clients.
 func (w *worker) closeBackend(b *Backend) {
 	w.closeIdle(b)
-	conns := &b.slots[w.slot].conns
+	conns := &b.slots.at(w.slot).conns
 	for u := conns.busy.first; u != nil; u = conns.busy.first {
 		c := u.x.c
 		c.resetAtClose()
@@ -554,7 +554,7 @@ func (w *worker) closeBackend(b *Backend) {
 
 // countPlaces counts the requests that b has already against the limit that it has just got.
 func (w *worker) countPlaces(b *Backend) {
-	for u := b.slots[w.slot].conns.busy.first; u != nil; u = u.next {
+	for u := b.slots.at(w.slot).conns.busy.first; u != nil; u = u.next {
 		if !u.reserved {
 			u.reserved = true
 			b.reservations.Add(1)
