@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,34 +17,79 @@ import (
 // with thousands of backends. It arrives as a ProxyState, in which neighbours may share a map.
 //
 // The form may change with each build, so it is only for a control process of the same build: see [Link].
-type PackedState struct{ ProxyState }
+type PackedState struct {
+	ProxyState // without Pools
+
+	packed          coder
+	pools, backends int
+	pool            status.Pool // the last one added
+	backend         status.Backend
+}
 
 func (*PackedState) kind() Kind { return kindPackedState }
 
-// pack returns the body of the message: the JSON of all but the pools, and then the pools.
+// Grow makes room for pools and backends of this size, such as the Size of the report before.
+func (s *PackedState) Grow(size int) { s.packed.data = slices.Grow(s.packed.data, size) }
+
+// Size returns the bytes that the pools and backends take.
+func (s *PackedState) Size() int { return len(s.packed.data) }
+
+// AddPool packs a pool without its backends, which the following calls of AddBackend add. Packed, they take about a
+// fifth of their size, so a proxy never holds more than one of each.
+func (s *PackedState) AddPool(p *status.Pool) {
+	s.packed.is(true)
+	s.packed.pool(p, &s.pool)
+	s.pool = *p
+	s.pools++
+}
+
+// AddBackend packs a backend of the last pool.
+func (s *PackedState) AddBackend(b *status.Backend) {
+	s.packed.is(false)
+	s.packed.backend(b, &s.backend)
+	s.backend = *b
+	s.backends++
+}
+
+// Unpacked returns the state with its pools, for a control process of another build.
+func (s *PackedState) Unpacked() *ProxyState {
+	state := s.ProxyState
+	state.Pools = (&coder{data: s.packed.data, reads: true}).readPools(s.pools, s.backends)
+	return &state
+}
+
+// pack returns the body of the message: the pools and backends, their numbers, the JSON of the rest, and in four bytes
+// the size of the first part. That part comes first so that it need not be copied.
 func (s *PackedState) pack() ([]byte, error) {
-	rest := s.ProxyState
-	rest.Pools = nil
-	head, err := json.Marshal(&rest)
+	rest, err := json.Marshal(&s.ProxyState)
 	if err != nil {
 		return nil, err
 	}
-	size := len(head) + usualSize*(len(s.Pools)+s.Total)
-	c := &coder{data: append(binary.AppendUvarint(make([]byte, 0, size), uint64(len(head))), head...)}
-	c.pools(&s.Pools)
-	return c.data, nil
+	c := s.packed
+	c.length(s.pools)
+	c.length(s.backends)
+	return binary.BigEndian.AppendUint32(append(c.data, rest...), uint32(s.Size())), nil
 }
 
-// usualSize is enough bytes for most pools and backends.
-const usualSize = 96
+var errDamagedPools = errors.New("its pools are damaged")
 
 func unpackState(body []byte) (*ProxyState, error) {
-	c, s := &coder{data: body, reads: true}, new(ProxyState)
-	if err := json.Unmarshal(c.take(c.length(0)), s); err != nil {
+	end := len(body) - 4
+	if end < 0 || binary.BigEndian.Uint32(body[end:]) > uint32(end) {
+		return nil, errDamagedPools
+	}
+	size := binary.BigEndian.Uint32(body[end:])
+	c, rest := &coder{data: body[:size], reads: true}, &coder{data: body[size:end], reads: true}
+	pools, backends := rest.number(0), rest.number(0)
+	if max(pools, backends) > uint64(size) { // each takes a byte at least
+		return nil, errDamagedPools
+	}
+	s := new(ProxyState)
+	if err := json.Unmarshal(rest.data, s); err != nil {
 		return nil, err
 	}
-	if c.pools(&s.Pools); c.failed || len(c.data) > 0 {
-		return nil, errors.New("its pools are damaged")
+	if s.Pools = c.readPools(int(pools), int(backends)); c.failed || len(c.data) > 0 {
+		return nil, errDamagedPools
 	}
 	return s, nil
 }
@@ -56,19 +102,28 @@ type coder struct {
 	failed bool // data was damaged; all that is read from then on is zero
 }
 
-func (c *coder) pools(all *[]status.Pool) {
-	list(c, all)
-	before, backendBefore := new(status.Pool), new(status.Backend)
-	for i := range *all {
-		p := &(*all)[i]
-		c.pool(p, before)
-		list(c, &p.Backends)
-		for j := range p.Backends {
-			c.backend(&p.Backends[j], backendBefore)
-			backendBefore = &p.Backends[j]
+// readPools reads what AddPool and AddBackend have written.
+func (c *coder) readPools(poolCount, backendCount int) []status.Pool {
+	pools, backends := slices.Grow([]status.Pool(nil), poolCount), make([]status.Backend, backendCount)
+	pool, backend := new(status.Pool), new(status.Backend) // the last ones read
+	first, next := 0, 0                                    // pool has backends[first:next]
+	for range poolCount + backendCount {
+		switch isPool := c.is(false); {
+		case isPool && len(pools) < poolCount:
+			pools = pools[:len(pools)+1]
+			c.pool(&pools[len(pools)-1], pool)
+			pool, first = &pools[len(pools)-1], next
+		case !isPool && next < backendCount:
+			c.backend(&backends[next], backend)
+			backend = &backends[next]
+			next++
+			pool.Backends = backends[first:next:next]
+		default:
+			c.failed = true
+			return nil
 		}
-		before = p
 	}
+	return pools
 }
 
 func (c *coder) pool(p, before *status.Pool) {

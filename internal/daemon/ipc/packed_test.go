@@ -60,9 +60,21 @@ func fullState(t testing.TB) ProxyState {
 	return s
 }
 
+func packed(s ProxyState) *PackedState {
+	out := &PackedState{ProxyState: s}
+	out.Pools = nil
+	for i := range s.Pools {
+		out.AddPool(&s.Pools[i])
+		for j := range s.Pools[i].Backends {
+			out.AddBackend(&s.Pools[i].Backends[j])
+		}
+	}
+	return out
+}
+
 func TestAPackedStateArrivesAsItsJSONWould(t *testing.T) {
 	var arrived [2][]byte
-	for i, m := range []Message{new(fullState(t)), &PackedState{fullState(t)}} {
+	for i, m := range []Message{new(fullState(t)), packed(fullState(t))} {
 		e, err := Encode(m)
 		if err != nil {
 			t.Fatal(err)
@@ -80,8 +92,15 @@ func TestAPackedStateArrivesAsItsJSONWould(t *testing.T) {
 	}
 }
 
+func TestAnUnpackedStateHasWhatWasPacked(t *testing.T) {
+	want, _ := json.Marshal(fullState(t))
+	if got, err := json.Marshal(packed(fullState(t)).Unpacked()); err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %s, %v\nwant %s", got, err, want)
+	}
+}
+
 func TestACutPackedStateIsRefused(t *testing.T) {
-	body, err := (&PackedState{fullState(t)}).pack()
+	body, err := packed(fullState(t)).pack()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,14 +113,14 @@ func TestACutPackedStateIsRefused(t *testing.T) {
 
 func TestAnIdleBackendNeedsOneAllocationOnItsWay(t *testing.T) {
 	const n = 1000
-	s, zeros := &PackedState{ProxyState{Total: n, Pools: []status.Pool{{Name: "web"}}}}, map[string]uint64{"2xx": 0}
+	s, zeros := ProxyState{Total: n, Pools: []status.Pool{{Name: "web"}}}, map[string]uint64{"2xx": 0}
 	for i := range n {
 		s.Pools[0].Backends = append(s.Pools[0].Backends, status.Backend{
 			ID: fmt.Sprint("app", i), Addr: netip.MustParseAddrPort("192.0.2.1:80"), State: "up", Since: time.Now(), Status: zeros, ErrorsBy: zeros,
 		})
 	}
 	allocs := testing.AllocsPerRun(5, func() {
-		body, err := s.pack()
+		body, err := packed(s).pack()
 		if err == nil {
 			_, err = unpackState(body)
 		}
@@ -115,7 +134,7 @@ func TestAnIdleBackendNeedsOneAllocationOnItsWay(t *testing.T) {
 }
 
 func FuzzUnpackState(f *testing.F) {
-	body, err := (&PackedState{fullState(f)}).pack()
+	body, err := packed(fullState(f)).pack()
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -125,7 +144,7 @@ func FuzzUnpackState(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := (&PackedState{ProxyState{Pools: s.Pools}}).pack()
+		again, err := packed(ProxyState{Pools: s.Pools}).pack()
 		if err == nil {
 			_, err = unpackState(again)
 		}

@@ -67,8 +67,7 @@ func (p *Process) adoptKeeper(ctx context.Context, c *net.UnixConn) bool {
 		defer file.Close()
 		files = append(slices.Clone(p.files), file)
 	}
-	s := p.state(p.core.Summary())
-	s.LogLost += p.collectors.dropped()
+	_, s := p.state()
 	p.partial.Store(true) // the new keeper's control process may have other lists
 	hello := &ipc.Orphan{
 		Build: ipc.Build(), Start: *p.start, Since: p.startedAt,

@@ -109,13 +109,14 @@ func (p *Process) setBackends(m *ipc.Pools) (reportNow bool) {
 func (p *Process) sendControl(m ipc.Message) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s, ok := m.(*ipc.ProxyState); ok && p.packs {
-		m = &ipc.PackedState{ProxyState: *s}
+	if p.control == nil {
+		return
 	}
-	if p.control != nil {
-		p.control.Send(m)
-		p.logStuck(p.control.Stuck())
+	if s, ok := m.(*ipc.PackedState); ok && !p.packs {
+		m = s.Unpacked()
 	}
+	p.control.Send(m)
+	p.logStuck(p.control.Stuck())
 }
 
 const (
@@ -217,23 +218,20 @@ func (p *Process) sendState() (began time.Time) {
 	began = time.Now()
 	listed, warming := p.listed.Load(), p.warming() // before the backends are counted
 	complete := listed && !p.partial.Load()
-	summary := p.core.Summary()
-	s := p.state(summary)
-	s.LogLost += p.collectors.dropped()
+	s, brief := p.state()
 	if e := p.exporter.Load(); e != nil {
 		s.Spans, s.SpansLost = e.Counts()
 	}
 	s.Listed, s.SharesCounts, s.HasTop, s.TakesBlocks = listed, true, true, true
 	s.Frontends = append(s.Frontends, p.relays.states()...)
-	p.addSetup(s)
-	brief := keeperState(s)
-	brief.Warming = warming
+	p.addSetup(&s.ProxyState)
+	brief.Listed, brief.Warming = listed, warming
 	forwarded := p.relays.forwarded()
-	brief.Forwards = forwards(forwarded, p.forwardedPools(forwarded, summary))
+	brief.Forwards = forwards(forwarded, p.forwardedPools(forwarded))
 	for i := range brief.Forwards {
 		brief.Forwards[i].Complete = complete
 	}
-	brief.Views = p.poolViews(summary, complete)
+	p.finishViews(brief.Views, complete)
 	p.sendKeeper(brief)
 	p.sendControl(s)
 	return began

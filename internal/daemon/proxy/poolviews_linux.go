@@ -9,39 +9,42 @@ import (
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
-// poolViews returns what other proxies must know of the pools that end connections. Nobody may follow a pool that a reload has
-// only prepared. complete says that the proxy has the whole lists of backends. p.reporting is held.
-func (p *Process) poolViews(summary lbcore.Snapshot, complete bool) map[string]ipc.PoolView {
-	views := p.allPoolViews(summary)
+// finishViews makes the views of all pools into those that other proxies may know. Nobody may follow a pool that a
+// reload has only prepared. complete says that the proxy has the whole lists of backends. p.reporting is held.
+func (p *Process) finishViews(views map[string]ipc.PoolView, complete bool) {
 	maps.DeleteFunc(views, func(name string, _ ipc.PoolView) bool { return p.preparedPools[name] })
 	for name, view := range views {
 		view.Complete = complete
 		views[name] = view
 	}
+}
+
+func (p *Process) allPoolViews() map[string]ipc.PoolView {
+	views := map[string]ipc.PoolView{}
+	for pool := range p.core.Pools() {
+		p.addView(views, pool, new(pool.Summary()))
+	}
 	return views
 }
 
-func (p *Process) allPoolViews(summary lbcore.Snapshot) map[string]ipc.PoolView {
-	views := map[string]ipc.PoolView{}
-	for i := range summary.Pools {
-		pool := &summary.Pools[i]
-		if !pool.CloseOnDown {
-			continue
-		}
-		v := ipc.PoolView{Present: pool.Present, Stays: pool.Failback == lbcore.FailbackNever, OnBackup: pool.OnBackup}
-		if s := p.setup.Load(); s != nil && s.pools[pool.Name] != nil {
-			v.Listing = s.pools[pool.Name].Listing
-		}
-		for b := range p.backendsOf(pool.Name) {
-			if b.State != lbcore.StateDown && b.State != lbcore.StateMaint && b.Reason == "" {
-				v.Up = append(v.Up, b.ID)
-			}
-			v.Servers = appendServers(v.Servers, b.ID)
-			v.Local = v.Local || !b.Backup && ipc.IsLocal(ipc.ServerOf(b.ID))
-		}
-		views[pool.Name] = v
+// addView adds what other proxies must know of a pool, if it ends connections.
+func (p *Process) addView(views map[string]ipc.PoolView, pool *lbcore.Pool, summary *lbcore.PoolSnapshot) {
+	if !summary.CloseOnDown {
+		return
 	}
-	return views
+	v := ipc.PoolView{Present: summary.Present, OnBackup: summary.OnBackup}
+	v.Stays = summary.Failback == lbcore.FailbackNever
+	if configured := p.setup.Load().pools[summary.Name]; configured != nil {
+		v.Listing = configured.Listing
+	}
+	for b := range pool.Backends() {
+		if b.State != lbcore.StateDown && b.State != lbcore.StateMaint && b.Reason == "" {
+			v.Up = append(v.Up, b.ID)
+		}
+		v.Servers = appendServers(v.Servers, b.ID)
+		v.Local = v.Local || !b.Backup && ipc.IsLocal(ipc.ServerOf(b.ID))
+	}
+	views[summary.Name] = v
 }
 
 // appendServers appends the servers that these IDs name.
@@ -67,7 +70,7 @@ func viewsOf(start *ipc.ProxyStart, all map[string]ipc.PoolView) map[string]ipc.
 
 // setPeerViews gives each pool what the other proxies know of it. A retired proxy may have older names for them.
 func (p *Process) setPeerViews(views map[string]ipc.PoolView) {
-	own := viewsOf(p.start, p.allPoolViews(p.core.Summary()))
+	own := viewsOf(p.start, p.allPoolViews())
 	for _, configured := range p.start.Pools {
 		if pool := p.core.Pool(configured.Name); pool != nil {
 			v := views[ipc.Counterpart(configured.Name, own, views)]
@@ -88,7 +91,7 @@ func (p *Process) setPreparedPools(pools []settings.Pool) {
 // passOnPools lets each pool that next renames go on with its present server and its sessions. If a frontend goes from a
 // removed pool with one writer to a new one, that is a renaming whatever their servers are.
 func (p *Process) passOnPools(next *ipc.ProxyStart) {
-	all := p.allPoolViews(p.core.Summary())
+	all := p.allPoolViews()
 	before, after := viewsOf(p.start, all), viewsOf(next, all)
 	for name, view := range before {
 		heir := ipc.Counterpart(name, before, after)

@@ -58,9 +58,9 @@ type Process struct {
 	rendezvous             *net.UnixListener             // the shared one; nil unless this proxy serves
 	newKeepers             chan *net.UnixConn
 
-	backendCount atomic.Int64                   // in the last report
-	setup        atomic.Pointer[setup]          // what reports say of the configuration
-	maxConns     atomic.Pointer[map[string]int] // ipc.Pools.MaxConn
+	reportSize atomic.Int64                   // of the last report's pools, in bytes
+	setup      atomic.Pointer[setup]          // what reports say of the configuration
+	maxConns   atomic.Pointer[map[string]int] // ipc.Pools.MaxConn
 
 	labelled     labelled
 	labelUpdates chan labelUpdate

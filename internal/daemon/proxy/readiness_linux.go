@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/sys/chans"
+	"github.com/tandem-lb/tandem/lbcore"
 )
 
 // maxNetworks bounds the networks of backends whose links the keeper watches.
@@ -30,38 +30,60 @@ func (p *Process) recheck(m *ipc.Recheck) {
 // warming reports whether backends are about to be listed, or await their first check.
 func (p *Process) warming() bool { return p.partial.Load() || p.core.UncheckedBackend() != "" }
 
-// keeperState returns the part of a state by which the keeper judges whether this balancer can serve.
-func keeperState(s *ipc.ProxyState) *ipc.ProxyState {
-	out := &ipc.ProxyState{Up: s.Up, Total: s.Total, Listed: s.Listed, PoolCount: len(s.Pools), PassedAgo: math.MaxInt64 / 2}
-	if s.Memory != nil && s.Memory.Low {
-		out.Memory = &status.Memory{Low: true}
+// readiness adds up the pools and backends of a report for the keeper.
+type readiness struct {
+	sum      ipc.ProxyState
+	passedAt time.Time // the latest passed check of a backend that is in use
+
+	present    string // these three are of the last pool
+	live, busy bool
+}
+
+// addPool begins a pool. present is the ID of the backend that has all its connections, or "".
+func (r *readiness) addPool(present string) {
+	r.endPool()
+	r.sum.PoolCount++
+	r.present = present
+}
+
+func (r *readiness) endPool() {
+	if r.live {
+		r.sum.LivePools++
+	} else if r.busy {
+		r.sum.BusyPools++
 	}
-	for _, pool := range s.Pools {
-		var live, busy bool
-		for _, b := range pool.Backends {
-			inUse := pool.Present == "" || b.ID == pool.Present
-			if b.Busy {
-				out.Busy++
-				busy = busy || inUse
-			}
-			if b.State != status.BackendUp || !inUse {
-				continue
-			}
-			if live = true; b.Reason == "" {
-				out.PassedAgo = min(out.PassedAgo, time.Since(b.CheckedAt))
-			}
-			addr := b.Addr.Addr().Unmap()
-			if addr.IsValid() && len(out.Networks) < maxNetworks && !slices.ContainsFunc(out.Networks, networkOf(addr).Contains) {
-				out.Networks = append(out.Networks, addr)
-			}
-		}
-		if live {
-			out.LivePools++
-		} else if busy {
-			out.BusyPools++
-		}
+	r.live, r.busy = false, false
+}
+
+func (r *readiness) addBackend(b *lbcore.BackendSnapshot) {
+	sum, inUse := &r.sum, r.present == "" || b.ID == r.present
+	if b.State == lbcore.StateUp || b.State == lbcore.StateDown { // the others are not expected to take requests
+		sum.Total++
 	}
-	return out
+	if b.State == lbcore.StateUp {
+		sum.Up++
+	}
+	if b.Busy {
+		sum.Busy++
+		r.busy = r.busy || inUse
+	}
+	if b.State != lbcore.StateUp || !inUse {
+		return
+	}
+	if r.live = true; b.Reason == "" && b.CheckedAt.After(r.passedAt) {
+		r.passedAt = b.CheckedAt
+	}
+	addr := b.Addr.Addr().Unmap()
+	hasRoom := len(sum.Networks) < maxNetworks
+	if addr.IsValid() && hasRoom && !slices.ContainsFunc(sum.Networks, networkOf(addr).Contains) {
+		sum.Networks = append(sum.Networks, addr)
+	}
+}
+
+func (r *readiness) state() *ipc.ProxyState {
+	r.endPool()
+	r.sum.PassedAgo = min(time.Since(r.passedAt), math.MaxInt64/2)
+	return new(r.sum)
 }
 
 // networkOf returns the addresses that are most likely reached by the same interface as addr.

@@ -31,6 +31,7 @@ func TestNoReportOvertakesANewerOne(t *testing.T) {
 	p.core, err = lbcore.New(lbcore.Config{Loops: 1})
 	must(err)
 	p.relays = &udpFrontends{core: p.core, log: p.log}
+	p.setup.Store(newSetup(new(ipc.ProxyStart)))
 	go p.keeper.Run(t.Context(), func(ipc.Message, []*os.File) {})
 	heard := make(chan int, pools)
 	go keeper.Run(t.Context(), func(m ipc.Message, _ []*os.File) { heard <- m.(*ipc.ProxyState).PoolCount })

@@ -59,12 +59,9 @@ func (s *setup) addFrontend(f *settings.Frontend) {
 
 func modeOf(f *settings.Frontend) string { return cmp.Or(f.Mode, "http") }
 
-// addSetup adds modes and limits to a report.
+// addSetup adds modes and limits to a report's frontends.
 func (p *Process) addSetup(state *ipc.ProxyState) {
 	s := p.setup.Load()
-	if s == nil {
-		return
-	}
 	state.MaxConn = s.maxConn
 	for i := range state.Frontends {
 		f := &state.Frontends[i]
@@ -72,9 +69,6 @@ func (p *Process) addSetup(state *ipc.ProxyState) {
 			f.MaxConn = (*byHand)[f.Name]
 		}
 		s.describeFrontend(f)
-	}
-	for i := range state.Pools {
-		s.describePool(&state.Pools[i])
 	}
 }
 

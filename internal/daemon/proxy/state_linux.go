@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"iter"
 	"slices"
 	"time"
 
@@ -11,9 +10,41 @@ import (
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
-// state turns a summary and the backends of its pools into what control shows.
-func (p *Process) state(s lbcore.Snapshot) *ipc.ProxyState {
-	out := &ipc.ProxyState{LatencyBounds: latencyBounds, LogLines: s.AccessLog.Lines, LogLost: s.AccessLog.Lost, Retired: p.retired.Load()}
+// state returns what control shows, and the summary by which the keeper judges whether this balancer can serve.
+func (p *Process) state() (full *ipc.PackedState, brief *ipc.ProxyState) {
+	full = &ipc.PackedState{ProxyState: p.stateWithoutPools()}
+	full.Grow(int(p.reportSize.Load() * 17 / 16)) // with room for counters that have grown
+	var ready readiness
+	setup, views := p.setup.Load(), map[string]ipc.PoolView{}
+	for pool := range p.core.Pools() {
+		if pool.Name() == settings.StatsPool { // the statistics page does not show how well this node serves
+			continue
+		}
+		summary := pool.Summary()
+		p.addView(views, pool, &summary)
+		state := poolState(&summary)
+		setup.describePool(&state)
+		full.AddPool(&state)
+		ready.addPool(summary.Present)
+		for b := range pool.Backends() {
+			full.AddBackend(new(backendState(b)))
+			ready.addBackend(b)
+		}
+	}
+	p.reportSize.Store(int64(full.Size()))
+	brief = ready.state()
+	brief.Views = views
+	full.Up, full.Total = brief.Up, brief.Total
+	if full.Memory != nil && full.Memory.Low {
+		brief.Memory = &status.Memory{Low: true}
+	}
+	return full, brief
+}
+
+func (p *Process) stateWithoutPools() ipc.ProxyState {
+	s := p.core.SnapshotWithoutPools()
+	out := ipc.ProxyState{LatencyBounds: latencyBounds, Retired: p.retired.Load()}
+	out.LogLines, out.LogLost = s.AccessLog.Lines, s.AccessLog.Lost+p.collectors.dropped()
 	out.Shortage = p.core.Shortage()
 	if m := s.Memory; m.Budget > 0 {
 		out.Memory = &status.Memory{Budget: m.Budget, Used: m.Used, Low: m.Low, Shed: m.Shed, Refused: m.Refused}
@@ -36,25 +67,6 @@ func (p *Process) state(s lbcore.Snapshot) *ipc.ProxyState {
 			Latency: histogram(&c.Latency), TLS: tlsState(c.TLS), HTTP2: http2State(c.HTTP2), HTTP3: http2State(c.HTTP3), Rules: rules, Compression: compressionState(c.Compression),
 		})
 	}
-	out.Pools = slices.Grow(out.Pools, len(s.Pools))
-	backends := make([]status.Backend, 0, p.backendCount.Load()) // of all pools
-	for i := range s.Pools {
-		pool, first := &s.Pools[i], len(backends)
-		if pool.Name == settings.StatsPool { // the statistics page does not show how well this node serves
-			continue
-		}
-		for b := range p.backendsOf(pool.Name) {
-			if b.State == lbcore.StateUp || b.State == lbcore.StateDown { // the others are not expected to take requests
-				out.Total++
-			}
-			if b.State == lbcore.StateUp {
-				out.Up++
-			}
-			backends = append(backends, backendState(b))
-		}
-		out.Pools = append(out.Pools, poolState(pool, slices.Clip(backends[first:])))
-	}
-	p.backendCount.Store(int64(len(backends)))
 	return out
 }
 
@@ -65,13 +77,13 @@ var (
 	noRefusals  = map[string]uint64{"full": 0, "timeout": 0, "overload": 0}
 )
 
-func poolState(p *lbcore.PoolSnapshot, backends []status.Backend) status.Pool {
+func poolState(p *lbcore.PoolSnapshot) status.Pool {
 	c, refusals := &p.Counters, noRefusals
 	if c.QueueFull+c.QueueTimeout+c.Shed > 0 {
 		refusals = map[string]uint64{"full": c.QueueFull, "timeout": c.QueueTimeout, "overload": c.Shed}
 	}
 	return status.Pool{
-		Name: p.Name, Policy: p.Policy, Check: p.Check, OnBackup: p.OnBackup, Panic: p.Panic, Present: p.Present, Backends: backends,
+		Name: p.Name, Policy: p.Policy, Check: p.Check, OnBackup: p.OnBackup, Panic: p.Panic, Present: p.Present,
 		Waiting: p.Waiting, Queued: c.Queued, Queue: refusals, Sticky: stickyCounts(c.Sticky),
 		LongestWait: p.LongestWait, MaxWait: p.MaxWait, Overloaded: p.Overloaded,
 		RetriesRefused: c.RetriesRefused, EjectionsRefused: c.EjectionsRefused,
@@ -119,25 +131,18 @@ func outcomes(o lbcore.Outcomes) status.Outcomes {
 	}
 }
 
-// backendsOf yields the backends of a pool; none if it was removed just now.
-func (p *Process) backendsOf(name string) iter.Seq[*lbcore.BackendSnapshot] {
-	if pool := p.core.Pool(name); pool != nil {
-		return pool.Backends()
-	}
-	return slices.Values([]*lbcore.BackendSnapshot(nil))
-}
-
-// forwardedPools returns a summary in which the pools of these frontends have their backends.
-func (p *Process) forwardedPools(frontends []settings.Frontend, summary lbcore.Snapshot) lbcore.Snapshot {
-	for i := range summary.Pools {
-		pool := &summary.Pools[i]
-		if slices.ContainsFunc(frontends, func(f settings.Frontend) bool { return f.Pool == pool.Name }) {
-			for b := range p.backendsOf(pool.Name) {
-				pool.Backends = append(pool.Backends, *b)
+// forwardedPools returns a snapshot with only the pools of these frontends.
+func (p *Process) forwardedPools(frontends []settings.Frontend) (s lbcore.Snapshot) {
+	for pool := range p.core.Pools() {
+		if slices.ContainsFunc(frontends, func(f settings.Frontend) bool { return f.Pool == pool.Name() }) {
+			one := pool.Summary()
+			for b := range pool.Backends() {
+				one.Backends = append(one.Backends, *b)
 			}
+			s.Pools = append(s.Pools, one)
 		}
 	}
-	return summary
+	return s
 }
 
 // share returns the share of a backend whose weight is reduced now, and 0 for all others.
