@@ -29,18 +29,15 @@ func closedTo(pool *settings.Members, addr netip.Addr, k *keyless) string {
 // siftApps returns the members without the addresses of those apps whose pools are closed to them, and the reasons. The
 // pools must be as configured, since a name without an address still lists a server. It does not change members.
 func siftApps(pools []settings.Members, members []membership.Member, k *keyless) (sifted []membership.Member, refused []refusal) {
-	byName := make(map[string]*settings.Members, len(pools))
-	for i := range pools {
-		byName[pools[i].Name] = &pools[i]
-	}
+	index := askedPools(pools, members)
 	sifted = slices.Clone(members)
 	for i, m := range members {
 		for nth, app := range m.Meta.Apps {
-			pool := byName[app.Pool]
-			if pool == nil || !cmp.Or(app.Addr, app.Failing).IsValid() {
+			pool := index[app.Pool]
+			if pool < 0 || !cmp.Or(app.Addr, app.Failing).IsValid() {
 				continue
 			}
-			reason := closedTo(pool, m.Addr, k)
+			reason := closedTo(&pools[pool], m.Addr, k)
 			if reason == "" {
 				continue
 			}

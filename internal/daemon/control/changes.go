@@ -7,27 +7,32 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
+// poolBackends are backends of the pool with that name.
+type poolBackends struct {
+	Name     string
+	Backends []status.Backend
+}
+
 // changedBackends returns the pools of two reports without most of the backends whose state is the same in both. So
 // timeline and hooks have work for what has changed, and not for the whole site.
-func changedBackends(was, is *ipc.ProxyState) (before, after *ipc.ProxyState) {
-	before, after = new(ipc.ProxyState), new(ipc.ProxyState)
-	keep := func(s *ipc.ProxyState, pool string, backends []status.Backend) {
+func changedBackends(was, is *ipc.ProxyState) (before, after []poolBackends) {
+	keep := func(to *[]poolBackends, pool string, backends []status.Backend) {
 		if len(backends) > 0 {
-			s.Pools = append(s.Pools, status.Pool{Name: pool, Backends: backends})
+			*to = append(*to, poolBackends{pool, backends})
 		}
 	}
 	for a, b := was.Pools, is.Pools; len(a)+len(b) > 0; { // both are sorted by name
 		switch {
 		case len(b) == 0 || len(a) > 0 && a[0].Name < b[0].Name:
-			keep(before, a[0].Name, a[0].Backends)
+			keep(&before, a[0].Name, a[0].Backends)
 			a = a[1:]
 		case len(a) == 0 || a[0].Name > b[0].Name:
-			keep(after, b[0].Name, b[0].Backends)
+			keep(&after, b[0].Name, b[0].Backends)
 			b = b[1:]
 		default:
 			from, to := withoutUnchanged(a[0].Backends, b[0].Backends)
-			keep(before, a[0].Name, from)
-			keep(after, b[0].Name, to)
+			keep(&before, a[0].Name, from)
+			keep(&after, b[0].Name, to)
 			a, b = a[1:], b[1:]
 		}
 	}

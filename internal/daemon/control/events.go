@@ -46,10 +46,10 @@ func userEvent(ev membership.UserEvent) hook.Event {
 
 // backendEvents compares two reports of a proxy and returns the changes. A new backend counts as down until its first
 // check, which is not an event. A removed backend counts as down, and so does one in maintenance.
-func backendEvents(was, is *ipc.ProxyState, now time.Time) []hook.Event {
+func backendEvents(was, is []poolBackends, now time.Time) []hook.Event {
 	type key struct{ pool, id string }
 	before := make(map[key]status.BackendState)
-	for _, pool := range was.Pools {
+	for _, pool := range was {
 		for _, b := range pool.Backends {
 			before[key{pool.Name, b.ID}] = b.State
 		}
@@ -58,7 +58,7 @@ func backendEvents(was, is *ipc.ProxyState, now time.Time) []hook.Event {
 	add := func(name, pool string, b status.Backend) {
 		out = append(out, hook.Event{Name: name, Time: b.Since, Pool: pool, Backend: b.ID, Addr: b.Addr, Reason: b.Reason})
 	}
-	for _, pool := range is.Pools {
+	for _, pool := range is {
 		for _, b := range pool.Backends {
 			if b.State == status.BackendMaint {
 				continue
@@ -74,7 +74,7 @@ func backendEvents(was, is *ipc.ProxyState, now time.Time) []hook.Event {
 			}
 		}
 	}
-	for _, pool := range was.Pools {
+	for _, pool := range was {
 		for _, b := range pool.Backends {
 			if before[key{pool.Name, b.ID}].Healthy() {
 				b.Since, b.Reason = now, "it is no longer in the pool"

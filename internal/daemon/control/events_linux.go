@@ -71,7 +71,7 @@ func (p *Process) awaitHooks(ctx context.Context) {
 
 // raiseBackends raises events for backends that changed between two reports of the serving proxy. A backend that was up
 // and has left its pool counts as down.
-func (p *Process) raiseBackends(was, is *ipc.ProxyState) {
+func (p *Process) raiseBackends(was, is []poolBackends) {
 	nameOf := p.backendNames()
 	for _, e := range backendEvents(was, is, time.Now()) {
 		e.BackendName = nameOf(e.Pool, e.Backend)

@@ -28,14 +28,14 @@ func TestABackendIsUpOrDownWhenThatIsNews(t *testing.T) {
 	is := proxyWith(backendIn("stays", "up"), backendIn("falls", "down"), backendIn("rises", "up"), backendIn("drains", "drain"),
 		backendIn("drained", "down"), backendIn("fresh", "down"), backendIn("fresh-up", "up"))
 	var got []string
-	for _, e := range backendEvents(was, is, time.Now()) {
+	for _, e := range backendEvents(allBackends(was), allBackends(is), time.Now()) {
 		got = append(got, e.Name+" "+e.Backend)
 	}
 	want := []string{"backend-down falls", "backend-up rises", "backend-down drained", "backend-up fresh-up", "backend-down left"}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("events (-want +got):\n%s", diff)
 	}
-	if got := backendEvents(is, is, time.Now()); len(got) != 0 {
+	if got := backendEvents(allBackends(is), allBackends(is), time.Now()); len(got) != 0 {
 		t.Errorf("nothing has changed, and %v is raised", got)
 	}
 }

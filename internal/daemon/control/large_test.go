@@ -5,11 +5,13 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"reflect"
+	"runtime"
 	"testing"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/control/loops"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
@@ -28,6 +30,13 @@ func largeSite(pools, each int) (all []settings.Members, report *ipc.ProxyState)
 	return all, report
 }
 
+func allBackends(s *ipc.ProxyState) (all []poolBackends) {
+	for _, p := range s.Pools {
+		all = append(all, poolBackends{p.Name, p.Backends})
+	}
+	return all
+}
+
 func TestASecondAtRestAllocatesNothingForEachBackend(t *testing.T) {
 	for _, size := range [][2]int{{1, 10_000}, {10_000, 1}} {
 		pools, report := largeSite(size[0], size[1])
@@ -39,13 +48,27 @@ func TestASecondAtRestAllocatesNothingForEachBackend(t *testing.T) {
 			lists, _ := poolLists(resolved, kept, nil, nil, time.Now())
 			inherit(lists, report.Pools, nil)
 			window.add(report, time.Now())
-			if before, after := changedBackends(report, report); !sameLists(sent, lists) || len(before.Pools)+len(after.Pools)+len(outside(nil, nil, lists)) > 0 {
+			if before, after := changedBackends(report, report); !sameLists(sent, lists) || len(before)+len(after)+len(outside(nil, nil, lists)) > 0 {
 				t.Fatal("something has changed")
 			}
 		})
 		if allocs > 1000 { // far fewer than backends, with room for other goroutines
 			t.Errorf("%d pools of %d backends: %.0f allocations", size[0], size[1], allocs)
 		}
+	}
+}
+
+func TestASecondAtRestIndexesOnlyThePoolsThatNeedIt(t *testing.T) {
+	pools, _ := largeSite(10_000, 1)
+	lists, _ := poolLists(pools, nil, nil, nil, time.Now())
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	siftApps(pools, nil, nil)
+	dropFailed(nil, pools, nil, time.Now())
+	loops.Guard(lists, loops.Site{Pools: pools})
+	runtime.ReadMemStats(&after)
+	if got := after.TotalAlloc - before.TotalAlloc; got > 100_000 { // with room for other goroutines
+		t.Errorf("%d bytes for %d pools", got, len(pools))
 	}
 }
 
@@ -62,8 +85,8 @@ func TestOneBackendThatGoesIsTheOnlyChange(t *testing.T) {
 	_, is := largeSite(3, 1000)
 	is.Pools[1].Backends = append(is.Pools[1].Backends[:500], is.Pools[1].Backends[501:]...)
 	before, after := changedBackends(was, is)
-	if len(before.Pools) != 1 || !reflect.DeepEqual(before.Pools[0].Backends, was.Pools[1].Backends[500:501]) || len(after.Pools) > 0 {
-		t.Errorf("%d pools before, %d after", len(before.Pools), len(after.Pools))
+	if len(before) != 1 || !reflect.DeepEqual(before[0].Backends, was.Pools[1].Backends[500:501]) || len(after) > 0 {
+		t.Errorf("%d pools before, %d after", len(before), len(after))
 	}
 }
 
@@ -87,9 +110,10 @@ func TestChangedBackendsCauseTheEventsOfWholeReports(t *testing.T) {
 			return s
 		}
 		was, is := report(), report()
-		want := backendEvents(was, is, now)
+		want := backendEvents(allBackends(was), allBackends(is), now)
 		before, after := changedBackends(was, is)
-		if got := backendEvents(before, after, now); !reflect.DeepEqual(got, want) || !reflect.DeepEqual(backendEvents(was, is, now), want) {
+		got, again := backendEvents(before, after, now), backendEvents(allBackends(was), allBackends(is), now)
+		if !reflect.DeepEqual(got, want) || !reflect.DeepEqual(again, want) {
 			t.Fatalf("seed %d: events %v, want %v, and the reports unchanged", seed, got, want)
 		}
 	}

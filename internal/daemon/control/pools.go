@@ -83,9 +83,9 @@ func poolLists(static []settings.Members, kept staticLists, members []membership
 	return out, refused
 }
 
-// candidates returns the apps of all members that are alive or have failed, and the apps that no pool accepts.
-func candidates(static []settings.Members, members []membership.Member) (all []candidate, refused []refusal) {
-	index := make(map[string]int) // of the pools that apps ask for; -1: there is no such pool
+// askedPools returns the index of each pool that an app asks for, or -1 if there is no such pool.
+func askedPools(static []settings.Members, members []membership.Member) map[string]int {
+	index := make(map[string]int)
 	for _, m := range members {
 		for _, app := range m.Meta.Apps {
 			index[app.Pool] = -1
@@ -96,6 +96,12 @@ func candidates(static []settings.Members, members []membership.Member) (all []c
 			index[static[i].Name] = i
 		}
 	}
+	return index
+}
+
+// candidates returns the apps of all members that are alive or have failed, and the apps that no pool accepts.
+func candidates(static []settings.Members, members []membership.Member) (all []candidate, refused []refusal) {
+	index := askedPools(static, members)
 	for _, m := range members { // sorted by name
 		failed := m.State == membership.StateFailed
 		if m.Meta.Role != membership.RoleAgent || !m.State.Present() && !failed {
@@ -171,7 +177,7 @@ func noPool(name string, static []settings.Members) string {
 // failedGrace, and then for as long as another balancer sees it up.
 func dropFailed(all []candidate, pools []settings.Members, up func(id string) bool, now time.Time) []candidate {
 	recent := func(c candidate) bool { return now.Sub(c.since) <= failedGrace }
-	failed, present := make([]int, len(pools)), make([]int, len(pools))
+	failed, present := map[int]int{}, map[int]int{} // by pool
 	for _, c := range all {
 		if !c.failed {
 			present[c.pool]++

@@ -33,7 +33,7 @@ func (p *Process) transition(t *ipc.Transition) {
 }
 
 // recordBackends records changes between two reports of the serving proxy. The first checks of a new proxy do not count.
-func (p *Process) recordBackends(was, is *ipc.ProxyState) {
+func (p *Process) recordBackends(was, is []poolBackends) {
 	type key struct{ pool, id string }
 	type state struct {
 		State     status.BackendState
@@ -43,12 +43,12 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 	}
 	before := make(map[key]state)
 	nameOf := p.backendNames()
-	for _, pool := range was.Pools {
+	for _, pool := range was {
 		for _, b := range pool.Backends {
 			before[key{pool.Name, b.ID}] = state{b.State, b.Since, !b.CheckedAt.IsZero(), b.BadChecks}
 		}
 	}
-	for _, pool := range is.Pools {
+	for _, pool := range is {
 		for _, b := range pool.Backends {
 			from, known := before[key{pool.Name, b.ID}]
 			if from.State == b.State {

@@ -39,7 +39,7 @@ func TestWaitingForTheFirstCheckIsNoDowntime(t *testing.T) {
 	}{{"still unchecked", unchecked, 0}, {"up at its first check", up, 0}, {"up after a failed check", upAfterAFailure, time.Second}} {
 		p := &Process{began: began, timeline: recorder.New(nil), pools: new(poolSet)}
 		p.timeline.Open("lb1", nil)
-		p.recordBackends(report(unchecked), report(c.is))
+		p.recordBackends(allBackends(report(unchecked)), allBackends(report(c.is)))
 		s := status.Status{At: began.Add(time.Minute), Pools: report(c.is).Pools}
 		if p.down.addTo(&s, time.Hour); s.Pools[0].Backends[0].DownTime != c.want {
 			t.Errorf("%s: %v, want %v", c.name, s.Pools[0].Backends[0].DownTime, c.want)
@@ -52,7 +52,8 @@ func TestAFailedAppThatWaitsForACheckIsNoEvent(t *testing.T) {
 	p := &Process{observed: &observed{}, timeline: recorder.New(nil), pools: new(poolSet)}
 	p.timeline.Open("lb1", nil)
 	p.observed.setMembers([]membership.Member{{Name: "web1", State: membership.StateAlive}, {Name: "web2", State: membership.StateFailed}}, true)
-	p.recordBackends(&ipc.ProxyState{}, &ipc.ProxyState{Pools: []status.Pool{{Name: "web", Backends: []status.Backend{{ID: "web1", State: "down"}, {ID: "web2", State: "down"}}}}})
+	backends := []status.Backend{{ID: "web1", State: "down"}, {ID: "web2", State: "down"}}
+	p.recordBackends(nil, []poolBackends{{"web", backends}})
 	if all := p.timeline.Query(timeline.Filter{}); len(all) != 1 || all[0].Subject != "web1" {
 		t.Errorf("%+v, want an entry for web1 alone", all)
 	}

@@ -68,7 +68,7 @@ type frontend struct {
 type graph struct {
 	byPort    map[uint16][]*frontend
 	relays    map[string][]settings.Relay // by pool
-	backends  map[string][]ipc.Backend    // by pool
+	backends  map[string][]ipc.Backend    // by pool; only of those with relays
 	shared    []netip.Addr
 	own       func() []netip.Prefix
 	httpPools func() map[string]bool
@@ -91,8 +91,8 @@ func newGraph(lists *ipc.Pools, site Site) *graph {
 	byListen := map[string]*frontend{}
 	for i := range site.Pools {
 		p := &site.Pools[i]
-		g.relays[p.Name] = p.Relays
 		for _, r := range p.Relays {
+			g.relays[p.Name] = p.Relays
 			if byListen[r.Listen] == nil {
 				byListen[r.Listen] = add(&frontend{name: r.Frontend, listen: r.Listen, udp: r.UDP})
 			}
@@ -100,7 +100,9 @@ func newGraph(lists *ipc.Pools, site Site) *graph {
 		}
 	}
 	for _, p := range lists.Pools {
-		g.backends[p.Name] = p.Backends
+		if g.relays[p.Name] != nil {
+			g.backends[p.Name] = p.Backends
+		}
 	}
 	return g
 }
