@@ -145,7 +145,7 @@ func (x *exchange) log() {
 		e.Redispatched = len(x.tried) > 0 && r.backend != x.tried[0]
 	}
 	if x.rule != nil {
-		e.Rule = x.rule.Name
+		e.Rule = x.rule.name
 	}
 	x.identify(&e)
 	now := time.Now()

@@ -23,17 +23,19 @@ type exchange struct {
 
 	loadKey [maxPathKey]byte // the request's host and path: see loadState
 
+	poolSettings poolView // see releaseBackends
+
 	requestState
 }
 
 // requestState is the part of an exchange that is cleared after each request. Its fields are grouped by direction.
 type requestState struct {
-	view          *frontendView
+	view          *frontendView // see releaseRouting
 	targetPool    *Pool         // the pool that is to serve the request; nil if there is none
 	responseEdits *http1.Fields // headers to set on the final response
-	rule          *ruleAction   // the action of the rule that the request matches; nil if it matches none
+	rule          *matchedRule  // the rule that the request matches; nil if it matches none
 
-	filters    *filterChain
+	filters    filterChain
 	nextFilter int    // index in filters.request
 	suspended  uint64 // the id of the ticket with which a filter has suspended the request; 0: not suspended
 	headLen    int    // the length of the head in exchange.in, while the request is suspended
@@ -64,6 +66,8 @@ type requestState struct {
 	hasBody    bool
 	trailers   bool // the request's trailers are passed on
 	grpc       bool // a gRPC call: both sides may send at any time
+
+	vouchedToPool reservedHeaders // from vouchedHeaders.byPool; set only if trailers is true
 
 	attempt
 	retryState
@@ -111,6 +115,10 @@ func (x *exchange) reset() {
 	x.w.put(x.partialHead)
 	x.w.put(x.rec.text)
 	x.upgrade = x.upgrade[:0]
+	if x.pool == &x.poolSettings {
+		x.poolSettings = poolView{}
+	}
+	clear(x.matches)
 	matches := x.matches[:0]
 	x.requestState = requestState{}
 	x.matches = matches

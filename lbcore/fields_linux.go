@@ -18,7 +18,7 @@ func (x *exchange) hasSignIn() bool { return x.view.table.has(hasSignIn) }
 // ignored. The frontend must have filters.
 func (x *exchange) setBySignIn(name []byte) bool {
 	for i := range x.matches {
-		if m := &x.matches[i]; m.signedIn && x.entryOf(m).signIn.sets(name) {
+		if m := &x.matches[i]; m.signedIn && m.entry.signIn.sets(name) {
 			return true
 		}
 	}

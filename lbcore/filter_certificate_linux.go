@@ -71,12 +71,12 @@ func (c *client) tlsPeer() *tlsPeer {
 	case via.tls != nil && via.tls.handshake == nil && via.tls.conn != nil:
 		state = via.tls.conn.ConnectionState()
 	}
-	if !state.HandshakeComplete || via.server == nil {
+	if !state.HandshakeComplete {
 		return new(tlsPeer)
 	}
-	p := &tlsPeer{serverName: state.ServerName, asked: via.server.asks(state.ServerName), chain: state.PeerCertificates}
+	p := &tlsPeer{serverName: state.ServerName, asked: via.askedBy != nil, chain: state.PeerCertificates}
 	if len(state.VerifiedChains) > 0 {
-		p.checkedBy, p.certificate = via.server.clientCAs, route.NewCertificate(p.chain[0])
+		p.checkedBy, p.certificate = via.askedBy, route.NewCertificate(p.chain[0])
 	}
 	via.peer = p
 	return p

@@ -100,7 +100,7 @@ func (x *exchange) prepareEarlyCORS() {
 	fitting, _ := t.conditions.Match(&r, &x.w.routing) // there are none if the path is ambiguous
 	var last *filterEntry
 	for _, i := range fitting {
-		e := &t.entries[i]
+		e := t.entries[i]
 		decidable := e.traits&(hasCORS|readsSignIn) == hasCORS
 		if decidable && e.AppliesTo(nil, x.view.cfg.Pool) && !t.conditions.Widened(i, &r, &x.w.routing) {
 			last = e

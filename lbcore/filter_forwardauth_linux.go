@@ -17,12 +17,12 @@ func newForwardAuthFilter(v *frontendView, _ *ruleAction) filter {
 
 func (x *exchange) askSignIn() step {
 	i := slices.IndexFunc(x.matches, func(m match) bool {
-		return m.traits&hasSignIn != 0 && !m.signedIn && (!m.deferred || x.entryOf(&m).MatchesUser(x.user))
+		return m.traits&hasSignIn != 0 && !m.signedIn && (!m.deferred || m.entry.MatchesUser(x.user))
 	})
 	if i < 0 {
 		return proceed
 	}
-	a := x.entryOf(&x.matches[i]).signIn
+	a := x.matches[i].entry.signIn
 	if a.pool == nil {
 		return x.reject(503, "sign_in_failed")
 	}

@@ -38,7 +38,7 @@ func newUserFilter(v *frontendView, _ *ruleAction) filter {
 		for i := range x.matches {
 			m := &x.matches[i]
 			decidable := m.traits&readsSignIn == 0 && (userIsKnown || m.traits&hasSignIn != 0)
-			if m.deferred && decidable && x.entryOf(m).MatchesUser(x.user) {
+			if m.deferred && decidable && m.entry.MatchesUser(x.user) {
 				m.deferred, m.admitted = false, true
 			}
 		}
@@ -63,7 +63,7 @@ func (x *exchange) admitByIdentity() {
 	r, t := x.routeRequest(), x.view.table
 	for i := range x.matches {
 		m := &x.matches[i]
-		if m.deferred && x.entryOf(m).MatchesUser(x.user) && t.conditions.MatchSignIn(int(m.index), &r) {
+		if m.deferred && m.entry.MatchesUser(x.user) && t.conditions.MatchSignIn(int(m.index), &r) {
 			m.deferred, m.admitted = false, true
 		}
 	}
@@ -83,7 +83,4 @@ func (x *exchange) dropForgedIdentity() {
 // header.
 func (x *exchange) identify(e *accesslog.Entry) {
 	e.User, e.Certificate = x.user, x.certificate
-	if s := x.view.tls; x.raw && s != nil && s.clientCAs != nil { // a connection of ModeTCP passes no filters
-		e.Certificate = x.c.tlsPeer().certificateUnder(s)
-	}
 }

@@ -32,9 +32,9 @@ func newTablePoolFilter(v *frontendView, rule *ruleAction) filter {
 			case m.traits&hasPools == 0:
 				return false
 			case m.traits&refusesClients != 0:
-				return !x.entryOf(&m).namesAny(targets)
+				return !m.entry.namesAny(targets)
 			}
-			return !x.entryOf(&m).namesAny(chosen)
+			return !m.entry.namesAny(chosen)
 		})
 		return proceed
 	})

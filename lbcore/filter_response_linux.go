@@ -27,7 +27,7 @@ func (responseMatcher) onResponse(x *exchange, lines []byte) []byte {
 // matchResponse removes from x.matches the entries whose conditions the status and the headers in x.resp do not meet.
 func (x *exchange) matchResponse(status int) {
 	x.matches = slices.DeleteFunc(x.matches, func(m match) bool {
-		return m.traits&readsResponse != 0 && !x.entryOf(&m).responseCondition.Match(status, &x.resp)
+		return m.traits&readsResponse != 0 && !m.entry.responseCondition.Match(status, &x.resp)
 	})
 }
 

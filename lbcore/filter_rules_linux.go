@@ -46,7 +46,7 @@ func (x *exchange) matchRule() step {
 	}
 	rule := &rules.actions[i]
 	(*rule.count)[x.w.slot].requests.Add(1)
-	x.rule, x.responseEdits, x.filters = rule, rule.responseEdits, &rule.filters
+	x.rule, x.responseEdits, x.filters = rule.matchedRule, rule.responseEdits, rule.filters
 	if rule.Pool != "" {
 		x.targetPool = rule.pool
 	}

@@ -23,6 +23,7 @@ type tableState struct {
 
 // A match is an entry whose conditions a request meets, as far as they can be decided yet.
 type match struct {
+	entry  *filterEntry
 	index  int32 // in filterTable.entries
 	traits trait // of that entry
 
@@ -36,13 +37,16 @@ type match struct {
 // whole reports whether the entry applies with all its keys, and not only with those that protect.
 func (m *match) whole() bool { return !m.deferred && !m.widened }
 
-func (x *exchange) entryOf(m *match) *filterEntry { return &x.view.table.entries[m.index] }
+func (t *filterTable) newMatch(entry int, widened bool) match {
+	e := t.entries[entry]
+	return match{entry: e, index: int32(entry), traits: e.traits, widened: widened}
+}
 
 // fitting yields the entries that apply to the request, in order.
 func (x *exchange) fitting() iter.Seq2[*match, *filterEntry] {
 	return func(yield func(*match, *filterEntry) bool) {
 		for i := range x.matches {
-			if m := &x.matches[i]; !m.deferred && !yield(m, x.entryOf(m)) {
+			if m := &x.matches[i]; !m.deferred && !yield(m, m.entry) {
 				return
 			}
 		}
@@ -53,7 +57,7 @@ func (x *exchange) fitting() iter.Seq2[*match, *filterEntry] {
 func (x *exchange) lastWhole(with trait) *filterEntry {
 	for i := len(x.matches) - 1; i >= 0; i-- {
 		if m := &x.matches[i]; m.traits&with != 0 && m.whole() {
-			return x.entryOf(m)
+			return m.entry
 		}
 	}
 	return nil
@@ -65,8 +69,7 @@ func (x *exchange) addProtection(entry int) *match {
 	byIndex := func(m match, i int) int { return cmp.Compare(int(m.index), i) }
 	at, found := slices.BinarySearchFunc(x.matches, entry, byIndex)
 	if !found {
-		m := match{index: int32(entry), traits: x.view.table.entries[entry].traits, widened: true}
-		x.matches = slices.Insert(x.matches, at, m)
+		x.matches = slices.Insert(x.matches, at, x.view.table.newMatch(entry, true))
 	}
 	return &x.matches[at]
 }
@@ -92,8 +95,7 @@ func newTableMatcher(v *frontendView) filter {
 			return x.badRequest("ambiguous_path")
 		}
 		for _, i := range fitting {
-			widened := t.conditions.Widened(i, &r, &x.w.routing)
-			x.matches = append(x.matches, match{index: int32(i), traits: t.entries[i].traits, widened: widened})
+			x.matches = append(x.matches, t.newMatch(i, t.conditions.Widened(i, &r, &x.w.routing)))
 		}
 		return proceed
 	})
@@ -109,11 +111,12 @@ func newTableSourceFilter(v *frontendView, _ *ruleAction) filter {
 
 // limitByTable applies the lists and rate limits of the entries that were just admitted, or else of all that apply.
 func (x *exchange) limitByTable(admitted bool) step {
-	for m, e := range x.fitting() {
+	for m := range x.fitting() {
 		if m.admitted != admitted {
 			continue
 		}
-		if e.deny.Contains(x.source) || !e.allow.Empty() && !e.allow.Contains(x.source) {
+		a := &x.view.table.access[m.index]
+		if a.deny.Contains(x.source) || !a.allow.Empty() && !a.allow.Contains(x.source) {
 			return x.refuseSource(sourceDenied)
 		}
 	}
@@ -147,7 +150,7 @@ func (x *exchange) verifyTablePassword() step {
 	}
 	x.matches[i].verified = true
 	x.repeatFilter() // run this filter again for the next entry, even if the request is suspended first
-	return authFilter{x.entryOf(&x.matches[i]).auth}.onRequest(x)
+	return authFilter{x.view.table.access[x.matches[i].index].auth}.onRequest(x)
 }
 
 // serverTimeout returns how long the backend may be silent.

@@ -16,7 +16,8 @@ import (
 // filterTable is the compiled form of FrontendConfig.Filters. It is immutable.
 type filterTable struct {
 	conditions *route.FilterList
-	entries    []filterEntry
+	entries    []*filterEntry
+	access     []entryAccess    // for each entry
 	byName     map[string]int   // the positions in entries
 	pools      map[string]*Pool // Proxy.pools; safe to read, since SetPools makes a new map each time
 	poolIDs    map[string]int   // numbers for the pools in route.Filter.Pools, from 1 on
@@ -77,20 +78,26 @@ func traitsOf(f *route.Filter, afterSignIn bool) (all trait) {
 // has reports whether some entry has one of these traits. t may be nil.
 func (t *filterTable) has(some trait) bool { return t != nil && t.traits&some != 0 }
 
+// filterEntry is a compiled route.Filter. An exchange keeps the entries that it matches until it ends, so their lists
+// of networks and users are kept apart, in an entryAccess.
 type filterEntry struct {
-	*route.Filter
+	*route.Filter     // without Allow and Deny
 	traits            trait
 	poolIDs           []int // of Pools, sorted
-	allow, deny       route.Networks
 	rate              limit.Rate
 	rateID            uint32
 	keyLimit          *keyLimit    // nil: there is no KeyRate
-	auth              *userList    // nil: no password
 	signIn            *forwardAuth // nil: no sign-in service
 	cors              *corsPolicy  // nil: no CORS
 	request, response headerChanges
 	widenedResponse   headerChanges // the part of response that belongs to route.Filter.Protection
 	responseCondition route.ResponseCondition
+}
+
+// entryAccess says whom a filter entry lets in.
+type entryAccess struct {
+	allow, deny route.Networks
+	auth        *userList // nil: no password
 }
 
 // headerChanges is what a filter entry does to the headers of a request, or to those of a response.
@@ -134,10 +141,11 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 	}
 	t := &filterTable{conditions: conditions, pools: pools, identity: new(http1.Fields), identityHeaders: route.IdentityHeadersOf(c.Filters)}
 	t.signInHeaders = route.SignInHeadersOf(c.Filters)
-	t.entries, t.byName, t.poolIDs = make([]filterEntry, 0, len(c.Filters)), map[string]int{}, map[string]int{}
+	t.entries, t.byName, t.poolIDs = make([]*filterEntry, 0, len(c.Filters)), map[string]int{}, map[string]int{}
 	users, reserved := map[string]*userList{}, map[string]bool{}
 	for i, f := range c.Filters {
-		e := filterEntry{Filter: &f, allow: route.NewNetworks(f.Allow), deny: route.NewNetworks(f.Deny), rate: limit.NewRate(f.Rate)}
+		e := &filterEntry{Filter: &f, rate: limit.NewRate(f.Rate)}
+		access := entryAccess{allow: route.NewNetworks(f.Allow), deny: route.NewNetworks(f.Deny)}
 		e.traits, e.poolIDs = traitsOf(&f, conditions.AfterSignIn(i)), t.numberPools(f.Pools)
 		t.byName[f.Name], t.traits = i, t.traits|e.traits
 		if e.request, err = newHeaderChanges(http1.Edit{Set: f.SetRequest, Add: f.AddRequest, Remove: f.RemoveRequest}, f.EditRequest, true); err != nil {
@@ -157,7 +165,7 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 				}
 				users[f.Auth], _ = newUserList(&c.Auth[k]) // checkAuth reports its errors
 			}
-			e.auth = users[f.Auth]
+			access.auth = users[f.Auth]
 		}
 		if a := f.ForwardAuth; a != nil {
 			// The client's copies of the sign-in service's headers are removed, with two exceptions. Credentials stay,
@@ -186,7 +194,8 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 		if f.HasCORS() {
 			e.cors = newCORSPolicy(&f.CORS)
 		}
-		t.entries = append(t.entries, e)
+		f.Allow, f.Deny = nil, nil
+		t.entries, t.access = append(t.entries, e), append(t.access, access)
 	}
 	return t, nil
 }
@@ -226,7 +235,7 @@ func (f *frontend) newFilters(c *FrontendConfig, pools map[string]*Pool, was *fi
 func (t *filterTable) named(name string) *filterEntry {
 	if t != nil {
 		if i, found := t.byName[name]; found {
-			return &t.entries[i]
+			return t.entries[i]
 		}
 	}
 	return nil
@@ -236,7 +245,7 @@ func (t *filterTable) named(name string) *filterEntry {
 func (t *filterTable) all() iter.Seq[*filterEntry] {
 	return func(yield func(*filterEntry) bool) {
 		for i := 0; t != nil && i < len(t.entries); i++ {
-			if !yield(&t.entries[i]) {
+			if !yield(t.entries[i]) {
 				return
 			}
 		}

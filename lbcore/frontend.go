@@ -11,6 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/compress"
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 	"github.com/tandem-lb/tandem/lbcore/internal/limit"
+	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
 // frontend is one configured frontend. It is created by the first SetFrontends that names it. Once a later SetFrontends
@@ -51,6 +52,8 @@ type frontendView struct {
 
 	compress *compress.Rule // nil: responses are not compressed
 	filters  filterChain    // the filters for requests that match no rule
+
+	routed *frontendView // what an exchange keeps of this view once it has been routed: see withoutRouting
 }
 
 // frontendSlot holds one loop's counters for a frontend.
@@ -95,6 +98,7 @@ func (f *frontend) configure(cfg FrontendConfig, pools map[string]*Pool, vouched
 	v.table = f.newFilters(&cfg, pools, oldTable)
 	v.limiter = f.newSourceLimiter(v)
 	v.buildFilters()
+	v.routed = v.withoutRouting()
 	v.byName = v.routes(pools)
 	f.view.Store(v)
 	f.notifyRoom() // the limit may be higher now
@@ -285,6 +289,19 @@ func newView(name string, cfg FrontendConfig, pools map[string]*Pool) *frontendV
 		v.tls.chooseByHello(cfg.Proofs)
 	}
 	return v
+}
+
+// withoutRouting returns the settings that a request needs on its way to a backend and back. It leaves out everything
+// that grows with the number of sites, users or networks.
+func (v *frontendView) withoutRouting() *frontendView {
+	r := &frontendView{cfg: v.cfg, limits: v.limits, forwarded: v.forwarded, logLine: v.logLine}
+	r.vouched.everywhere = v.vouched.everywhere
+	r.forwarded.trusted = route.Networks{} // the source filter has found the client behind a trusted proxy
+	c := &r.cfg
+	c.Rules, c.Filters, c.Auth, c.SNI, c.TLS, c.Trusted = nil, nil, nil, nil, nil, nil
+	c.Sources = SourceLimits{Prefix6: c.Sources.Prefix6}
+	r.routed = r
+	return r
 }
 
 // maxBodyLimit returns the largest body limit of the frontend and its rules, or 0 for no limit. It applies until the

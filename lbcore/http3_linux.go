@@ -1,12 +1,14 @@
 package lbcore
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"os"
+	"runtime"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -116,6 +118,7 @@ func (e *engine) newHTTP3(f *frontend, c *HTTP3Config) (*http3Server, error) {
 	s.Server, err = h3.New(h3.Config{
 		Socket: socket, Node: c.Node, Secret: c.Secret, Log: e.workers[0].log,
 		MemoryLow: e.memoryLow, Paused: e.memory.paused.Load, Refuse: e.memory.refuse, Arriving: &e.arriving,
+		TLS:      func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return s.f.Load().http3TLS(hello) },
 		Settings: func() h3.Settings { return s.f.Load().http3Settings(e.windowGrowth()) },
 		Open:     func(from *h3.Client) (*net.UnixConn, error) { return e.openBridge(s.f.Load(), port, from) },
 		HandshakeFailed: func(from netip.AddrPort, err error) {
@@ -155,18 +158,20 @@ func (f *frontend) http3Settings(growth int64) h3.Settings {
 	}
 	stream, conn := v.cfg.HTTP2.quicWindows(int(growth))
 	return h3.Settings{
-		TLS: v.http3TLS, Handshake: v.cfg.Timeouts.Handshake, Head: h3MaxHead,
+		Handshake: v.cfg.Timeouts.Handshake, Head: h3MaxHead,
 		Client: v.cfg.Timeouts.Client, MinRate: rate,
 		Streams: v.cfg.HTTP2.MaxStreams, StreamWindow: stream, Window: conn,
 	}
 }
 
 // http3TLS returns the TLS configuration for a handshake.
-func (v *frontendView) http3TLS(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	if v.tls == nil {
+func (f *frontend) http3TLS(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	s := f.view.Load().tls
+	if s == nil {
 		return nil, errors.New("this frontend has no TLS any more")
 	}
-	return v.tls.configFor(hello), nil
+	context.AfterFunc(hello.Context(), func() { runtime.KeepAlive(s) }) // the context ends with the handshake
+	return s.configFor(hello), nil
 }
 
 // openBridge opens an HTTP/2 connection from inside this process to a loop, for a client of HTTP/3.
@@ -187,9 +192,12 @@ func (e *engine) openBridge(f *frontend, port []byte, from *h3.Client) (*net.Uni
 		loop.Close(ends[1])
 		return nil, err
 	}
-	via := &transport{port: port, proto: protoHTTPS, src: from.From, dst: from.To, h3: from, server: f.view.Load().tls}
-	if len(from.Certificates) > 0 && via.server != nil {
-		via.verifiedBy = via.server.requiredCAs
+	via := &transport{port: port, proto: protoHTTPS, src: from.From, dst: from.To, h3: from}
+	if s := f.view.Load().tls; s != nil {
+		via.askedBy = s.authoritiesFor(from.ServerName)
+		if len(from.Certificates) > 0 {
+			via.verifiedBy = s.requiredCAs
+		}
 	}
 	e.arriving.Add(1) // counts the connection until the loop has added it to its own count
 	if !w.Post(func() { w.newBridgeClient(f, ends[1], via, from.Resumed) }) {

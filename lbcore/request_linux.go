@@ -43,7 +43,7 @@ func (x *exchange) begin(buf []byte, n int) {
 // setView gives the exchange the frontend configuration v. The request uses the frontend's default pool, response
 // headers and filters, unless a rule replaces them later.
 func (x *exchange) setView(v *frontendView) {
-	x.view, x.targetPool, x.responseEdits, x.filters = v, v.pool, v.responseEdits, &v.filters
+	x.view, x.targetPool, x.responseEdits, x.filters = v, v.pool, v.responseEdits, v.filters
 }
 
 // forward sends the request, which has passed all filters, to a backend. Its head is the first n bytes of buf.
@@ -59,6 +59,7 @@ func (x *exchange) forward(buf []byte, n int) {
 		}
 		if pool.cfg.http2() {
 			x.trailers, x.grpc = true, bytes.HasPrefix(r.Get("content-type"), grpcType)
+			x.vouchedToPool = x.view.vouched.byPool[x.targetPool.name]
 			x.toBackend.body.KeepTrailers()
 			x.toBackend.body.FilterTrailers(x)
 			x.expectRequestTrailers()
@@ -79,6 +80,7 @@ func (x *exchange) forward(buf []byte, n int) {
 		x.sendError(err.Status)
 		return
 	}
+	x.releaseRouting()
 	x.dispatch()
 }
 

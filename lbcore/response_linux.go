@@ -164,6 +164,9 @@ func (x *exchange) forwardResponse(data []byte) {
 		}
 		x.up.noReuse = true
 	}
+	if !x.toClient.done {
+		x.releaseBackends()
+	}
 	if s := x.c.via.stream; s != nil {
 		x.toClient.passEnd(s.s)
 	}

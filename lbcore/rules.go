@@ -20,17 +20,23 @@ type ruleset struct {
 // ruleAction says what to do with a request that has matched a rule. The route.Table only does the matching.
 type ruleAction struct {
 	*route.Rule
-	index         int // the rule's position in ruleset.table
+	*matchedRule
 	filters       filterChain
 	pool          *Pool         // nil: the rule names none, or there is no such pool
 	splitPools    []*Pool       // the pool for each entry of Rule.Split; nil where that pool does not exist
-	requestEdits  *http1.Fields // changes to the headers of requests
 	responseEdits *http1.Fields // changes to the headers of responses, including the frontend's changes
-	host          []byte        // the Host header for backends; empty: the client's Host is kept
-	count         *ruleCount
 	rate          limit.Rate
 	rateID        uint32    // tells the buckets of this rule's rate from those of other rules
 	auth          *userList // the users who may send such requests; nil: there is no restriction
+}
+
+// matchedRule is the part of a ruleAction that an exchange keeps until it ends. It does not point to the ruleset.
+type matchedRule struct {
+	name         string
+	index        int           // the rule's position in ruleset.table
+	requestEdits *http1.Fields // changes to the headers of requests
+	host         []byte        // the Host header for backends; empty: the client's Host is kept
+	count        *ruleCount
 }
 
 // ruleCount counts the requests that matched a rule. The counts survive a reload as long as the rule keeps its name.
@@ -92,7 +98,8 @@ func (f *frontend) newRules(c *FrontendConfig, pools map[string]*Pool, was *rule
 	}
 	rs := &ruleset{table: table}
 	for i := range table.Rules() {
-		a := ruleAction{Rule: table.Rule(i), pool: pools[table.Rule(i).Pool], index: i}
+		r := table.Rule(i)
+		a := ruleAction{Rule: r, matchedRule: &matchedRule{name: r.Name, index: i}, pool: pools[r.Pool]}
 		a.requestEdits, a.responseEdits, a.host, _ = c.edits(a.Rule) // checkRules has ruled out an error
 		a.rate, a.auth = limit.NewRate(a.Rate), keys[a.Auth]
 		for _, s := range a.Split {

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+	"weak"
 
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
@@ -116,10 +117,14 @@ func safeSuite(id uint16) bool {
 	return false
 }
 
-// tlsServer has what the handshakes of one frontend need. A connection keeps the tlsServer that it began with, so a new
+// tlsServer has what the handshakes of one frontend need. A handshake keeps the tlsServer that it began with, so a new
 // tlsServer after a reload applies only to later handshakes.
+//
+// crypto/tls keeps cfg for as long as a connection lasts. So the functions in cfg point to the tlsServer only weakly,
+// and whoever begins a handshake must keep the tlsServer alive until that is over.
 type tlsServer struct {
 	cfg         *tls.Config
+	names       *certificates
 	requiredCAs *x509.CertPool // the authorities for client certificates if a certificate is required; else nil
 	clientCAs   *x509.CertPool // the authorities for client certificates, required or optional; nil: no client is asked
 	clientCAsID string
@@ -128,11 +133,11 @@ type tlsServer struct {
 	hosts  *route.Hosts // TLSConfig.ClientCertHosts; nil: all
 	asking *tlsServer   // handles the handshakes for the names in hosts, and asks for a certificate
 
-	secrets    [][]byte
-	scope      string
-	randomKeys *tls.Config  // holds the keys for tickets of TLS 1.2, and nothing else
-	mu         sync.Mutex   // held while the keys change
-	period     atomic.Int64 // the ticketPeriod of the ticket keys in cfg; 0: there are no keys yet
+	secrets [][]byte
+	scope   string
+	tickets *ticketSealer
+	mu      sync.Mutex   // held while the keys change
+	period  atomic.Int64 // the ticketPeriod of the ticket keys in cfg; 0: there are no keys yet
 }
 
 func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer {
@@ -144,12 +149,11 @@ func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer 
 		names.fallback = nil
 	}
 	s := &tlsServer{
+		names:       names,
 		secrets:     c.TicketSecrets,
 		clientCAsID: c.ClientCAsID,
 		scope:       ticketScope(frontend, c),
-		randomKeys:  new(tls.Config),
 		cfg: &tls.Config{
-			GetCertificate:         names.choose,
 			MinVersion:             max(c.MinVersion, tls.VersionTLS12),
 			CipherSuites:           c.CipherSuites,
 			ClientCAs:              c.ClientCAs,
@@ -157,7 +161,9 @@ func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer 
 			SessionTicketsDisabled: len(c.TicketSecrets) == 0,
 		},
 	}
-	s.cfg.WrapSession, s.cfg.UnwrapSession = s.sealTicket, s.openTicket
+	s.tickets = &ticketSealer{derivedKeys: s.cfg, randomKeys: new(tls.Config)}
+	s.cfg.WrapSession, s.cfg.UnwrapSession = s.tickets.seal, s.tickets.open
+	s.cfg.GetCertificate = weakly(s, (*tlsServer).certificateFor)
 	authorities := c.ClientCAs
 	if authorities != nil && c.CheckClient != nil {
 		// CheckClient may decide differently after a reload, even with the same CAs. A new pointer makes the proxy
@@ -173,9 +179,32 @@ func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer 
 	}
 	if s.clientCAs != nil && c.CheckClient != nil {
 		s.checkClient = c.CheckClient
-		s.cfg.VerifyConnection = func(state tls.ConnectionState) error { return s.checkChains(state.VerifiedChains) }
+		server := weak.Make(s)
+		s.cfg.VerifyConnection = func(state tls.ConnectionState) error {
+			if s := server.Value(); s != nil {
+				return s.checkChains(state.VerifiedChains)
+			}
+			return errAborted
+		}
 	}
 	return s
+}
+
+// weakly binds a method to s, for a tls.Config, without keeping s alive.
+func weakly[T any](
+	s *tlsServer, method func(*tlsServer, *tls.ClientHelloInfo) (*T, error),
+) func(*tls.ClientHelloInfo) (*T, error) {
+	server := weak.Make(s)
+	return func(hello *tls.ClientHelloInfo) (*T, error) {
+		if s := server.Value(); s != nil {
+			return method(s, hello)
+		}
+		return nil, errAborted
+	}
+}
+
+func (s *tlsServer) certificateFor(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	return s.names.choose(hello)
 }
 
 // checkChains applies TLSConfig.CheckClient.

@@ -2,6 +2,7 @@ package lbcore
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"time"
 
 	"github.com/tandem-lb/tandem/lbcore/route"
@@ -36,6 +37,14 @@ func (s *tlsServer) asks(serverName string) bool {
 	return s.clientCAs != nil && (s.hosts == nil || s.hosts.Contains([]byte(serverName), new(route.Scratch)))
 }
 
+// authoritiesFor returns the authorities whose certificate a client with this server name is asked for, or nil.
+func (s *tlsServer) authoritiesFor(serverName string) *x509.CertPool {
+	if !s.asks(serverName) {
+		return nil
+	}
+	return s.clientCAs
+}
+
 // configFor returns the configuration for a handshake that begins with hello.
 func (s *tlsServer) configFor(hello *tls.ClientHelloInfo) *tls.Config {
 	if s.hosts != nil && s.asks(hello.ServerName) {
@@ -50,12 +59,12 @@ func (s *tlsServer) chooseByHello(proofs *Proofs) {
 	if proofs == nil && s.hosts == nil {
 		return
 	}
-	s.cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	s.cfg.GetConfigForClient = weakly(s, func(s *tlsServer, hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if proofs != nil {
 			if cfg, err := proofs.config(hello); cfg != nil || s.hosts == nil {
 				return cfg, err
 			}
 		}
 		return s.configFor(hello), nil
-	}
+	})
 }

@@ -18,22 +18,29 @@ import (
 // (psk_dhe_ke). The keys for these tickets are derived from TLSConfig.TicketSecrets, the frontend and the time (HKDF,
 // RFC 5869). So all balancers have the same keys without speaking to each other, and the keys survive a restart.
 
-// ticketSealer returns the configuration whose keys seal and open the tickets of a connection.
-func (s *tlsServer) ticketSealer(state tls.ConnectionState) *tls.Config {
+// ticketSealer seals and opens tickets. It does not point to its tlsServer, since QUIC seals a ticket after the
+// handshake.
+type ticketSealer struct {
+	derivedKeys *tls.Config // tlsServer.cfg
+	randomKeys  *tls.Config // holds the keys for tickets of TLS 1.2, and nothing else
+}
+
+// keysFor returns the configuration whose keys seal and open the tickets of a connection.
+func (s *ticketSealer) keysFor(state tls.ConnectionState) *tls.Config {
 	if state.Version < tls.VersionTLS13 {
 		return s.randomKeys
 	}
-	return s.cfg
+	return s.derivedKeys
 }
 
-// sealTicket implements tls.Config.WrapSession.
-func (s *tlsServer) sealTicket(state tls.ConnectionState, session *tls.SessionState) ([]byte, error) {
-	return s.ticketSealer(state).EncryptTicket(state, session)
+// seal implements tls.Config.WrapSession.
+func (s *ticketSealer) seal(state tls.ConnectionState, session *tls.SessionState) ([]byte, error) {
+	return s.keysFor(state).EncryptTicket(state, session)
 }
 
-// openTicket implements tls.Config.UnwrapSession.
-func (s *tlsServer) openTicket(ticket []byte, state tls.ConnectionState) (*tls.SessionState, error) {
-	return s.ticketSealer(state).DecryptTicket(ticket, state)
+// open implements tls.Config.UnwrapSession.
+func (s *ticketSealer) open(ticket []byte, state tls.ConnectionState) (*tls.SessionState, error) {
+	return s.keysFor(state).DecryptTicket(ticket, state)
 }
 
 // inheritTickets keeps the tickets of TLS 1.2 valid through a reload that does not change their ticketScope. Both
@@ -43,7 +50,7 @@ func (s *tlsServer) inheritTickets(old *tlsServer) {
 		return
 	}
 	if s.scope == old.scope {
-		s.randomKeys = old.randomKeys
+		s.tickets.randomKeys = old.tickets.randomKeys
 	}
 	s.asking.inheritTickets(old.asking)
 }

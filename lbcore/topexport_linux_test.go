@@ -21,7 +21,7 @@ func Account(p *Proxy, head string, keys, status, n int) {
 		marks = append(marks, buf[i:i+copy(buf[i:], "0000")])
 	}
 	x := &exchange{w: w, c: &client{peer: netip.MustParseAddr("127.0.0.1").As16()}}
-	x.view, x.rule = v, &v.rules.actions[0]
+	x.view, x.rule = v, v.rules.actions[0].matchedRule
 	if _, err := x.req.Parse(buf, &v.limits); err != nil {
 		panic(err)
 	}

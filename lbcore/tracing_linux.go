@@ -64,7 +64,7 @@ func (x *exchange) endSpan() {
 		s.Tried = append(s.Tried, b.id)
 	}
 	if x.rule != nil {
-		s.Rule = x.rule.Name
+		s.Rule = x.rule.name
 	}
 	r.trace.Sampled = false // a request has only one span
 	t.Spans.Put(s)

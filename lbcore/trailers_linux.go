@@ -61,10 +61,9 @@ func (r *relay) passEnd(to *h2.Stream) bool {
 // check the head, but may pass on a client's trailers.
 func (x *exchange) DropsTrailer(name []byte) bool {
 	v := x.view
-	ofPool := v.vouched.byPool[x.targetPool.name]
 	ownFields := route.IdentityHeaders{v.forwarded.idField, v.forwarded.hostField}
 	switch {
-	case v.vouched.everywhere.forged(name, false), ofPool.forged(name, false), ownFields.Contains(name):
+	case v.vouched.everywhere.forged(name, false), x.vouchedToPool.forged(name, false), ownFields.Contains(name):
 		return true
 	case x.rule != nil && x.rule.requestEdits.Replaces(string(name)):
 		return true

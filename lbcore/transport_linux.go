@@ -27,7 +27,8 @@ type transport struct {
 	src, dst   netip.AddrPort // the addresses from a PROXY header or an HTTP/3 connection; else invalid
 	proxy      netip.Addr     // the proxy that has sent the PROXY header
 	verifiedBy *x509.CertPool // the authorities that verified the client's certificate; nil: no certificate was required
-	server     *tlsServer     // the settings of the TLS handshake; nil without one, and for an HTTP/2 stream
+	askedBy    *x509.CertPool // the authorities whose certificate the handshake has asked for; nil: it asked for none
+	server     *tlsServer     // the settings of the TLS handshake; nil once it is over
 	peer       *tlsPeer       // nil until client.tlsPeer is called
 
 	h3     *h3.Client // the HTTP/3 connection that this transport stands for; nil: an ordinary connection
@@ -602,6 +603,8 @@ func (c *client) beginHandshake() bool {
 func (c *client) handshakeDone(err error) {
 	c.w.handshakes--
 	c.w.startQueuedHandshakes()
+	server := c.via.server
+	c.via.server = nil
 	n := &c.count().tls
 	if err != nil {
 		if !errors.Is(err, errAborted) { // the code that aborted the handshake has accounted for it
@@ -613,12 +616,14 @@ func (c *client) handshakeDone(err error) {
 		return
 	}
 	n.handshakes.Add(1)
-	if c.via.tls.conn.ConnectionState().DidResume {
+	state := c.via.tls.conn.ConnectionState()
+	c.via.askedBy = server.authoritiesFor(state.ServerName)
+	if state.DidResume {
 		n.resumed.Add(1)
 	}
 	// An ACME validator has seen the proof in the handshake. It was not asked for a client certificate, so it must not
 	// be served.
-	if c.via.tls.conn.ConnectionState().NegotiatedProtocol == alpnACME {
+	if state.NegotiatedProtocol == alpnACME {
 		c.closeWrite()
 		c.linger(phaseLinger)
 		c.run()
@@ -631,7 +636,7 @@ func (c *client) handshakeDone(err error) {
 		return
 	}
 	c.w.Wheel.Set(&c.timer, c, c.w.Now()+c.timeouts().Header)
-	if c.via.tls.conn.ConnectionState().NegotiatedProtocol == alpnHTTP2 {
+	if state.NegotiatedProtocol == alpnHTTP2 {
 		c.startHTTP2(nil)
 	} else {
 		c.phase = phaseHead
@@ -654,6 +659,7 @@ func (c *client) handshakeTimeout() {
 func (w *worker) startQueuedHandshakes() {
 	for len(w.handshakeQueue) > 0 && w.handshakes < w.maxHandshakes {
 		c := w.handshakeQueue[0]
+		w.handshakeQueue[0] = nil
 		w.handshakeQueue = w.handshakeQueue[1:]
 		if c.phase == phaseHandshake {
 			c.via.tls.queued = false

@@ -39,6 +39,7 @@ func (x *exchange) openTunnel() {
 		x.c.guard()
 		x.up.guard()
 	}
+	x.releaseBackends()
 	x.c.phase = phaseTunnel
 	x.w.inFlight.Add(-1)
 	x.w.tunnels.Add(1)
@@ -439,6 +440,10 @@ func (c *client) startTCP(v *frontendView) {
 		}
 		x.key = p.view.Load().hashKey(nil, &v.forwarded, &c.peer)
 	}
+	if s := v.tls; s != nil && s.clientCAs != nil && v.usesCertificate() {
+		x.certificate = c.tlsPeer().certificateUnder(s)
+	}
+	x.releaseRouting()
 	x.dispatch()
 }
 

@@ -40,6 +40,8 @@ type Config struct {
 	Node [4]byte
 	// Secret must be the same on all nodes that may serve one address: see resetKey.
 	Secret []byte
+	// TLS returns the configuration for a handshake.
+	TLS func(*tls.ClientHelloInfo) (*tls.Config, error)
 	// Settings returns the settings for a new connection.
 	Settings func() Settings
 	// Open creates the inner connection for a client. The proxy core serves HTTP/2 at its other end.
@@ -58,7 +60,6 @@ type Config struct {
 
 // Settings are how one connection is served.
 type Settings struct {
-	TLS                  func(*tls.ClientHelloInfo) (*tls.Config, error)
 	Handshake            time.Duration // how long the handshake may take
 	Client               time.Duration // how long a client may take to accept a piece of a response
 	MinRate              int           // bytes per second at which a client must accept a response
@@ -132,7 +133,7 @@ func resetKey(secret []byte) quic.StatelessResetKey {
 }
 
 func (s *Server) tls(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	cfg, err := s.cfg.Settings().TLS(hello)
+	cfg, err := s.cfg.TLS(hello)
 	if err != nil {
 		return nil, err
 	}
