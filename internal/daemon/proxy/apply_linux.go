@@ -10,7 +10,6 @@ import (
 	"crypto/x509/pkix"
 	"encoding/hex"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"math/big"
 	"reflect"
@@ -163,20 +162,19 @@ func tlsConfig(t *settings.TLS) (*lbcore.TLSConfig, error) {
 	c := &lbcore.TLSConfig{MinVersion: t.MinVersion, StrictSNI: t.StrictSNI, CipherSuites: t.CipherSuites, ClientCerts: lbcore.ClientCerts(t.ClientCerts)}
 	c.ClientCertHosts, c.ALPN = t.ClientCertHosts, t.ALPN
 	for i, pair := range t.Certificates {
-		cert, err := tls.X509KeyPair(pair.Chain, pair.Key)
+		cert, err := parseKeyPair(pair)
 		if err != nil {
 			return nil, fmt.Errorf("certificate %d: %w", i+1, err)
 		}
 		c.Certificates = append(c.Certificates, cert)
 	}
 	if len(t.ClientCAs) > 0 {
-		c.ClientCAs = x509.NewCertPool()
-		if !c.ClientCAs.AppendCertsFromPEM(t.ClientCAs) {
-			return nil, errors.New("cannot read any CA certificate for clients")
+		a, err := parseClientAuthorities(t.ClientCAs)
+		if err != nil {
+			return nil, err
 		}
-		var err error
-		if c.CheckClient, err = certchain.Revocations(t.ClientCAs); err != nil {
-			return nil, fmt.Errorf("the authorities for clients: %w", err)
+		if c.ClientCAs = a.pool; a.revoked != nil {
+			c.CheckClient = a.check
 		}
 		sum := sha256.Sum256(t.ClientCAs)
 		c.ClientCAsID = hex.EncodeToString(sum[:])
@@ -199,15 +197,15 @@ func backendTLS(t *settings.PoolTLS) (*lbcore.BackendTLS, error) {
 		Unverified: !t.Verify, AnyName: t.AnyName, SNIFromHost: lbcore.SNIFromHost(t.SNIFromHost),
 	}
 	if len(t.CAs) > 0 {
-		c.RootCAs = x509.NewCertPool()
-		if !c.RootCAs.AppendCertsFromPEM(t.CAs) {
-			return nil, errors.New("cannot read any CA certificate for backends")
+		var err error
+		if c.RootCAs, err = parseCAs(t.CAs, "backends"); err != nil {
+			return nil, err
 		}
 	} else if t.Verify {
 		c.RootCAs = certchain.SystemRoots()
 	}
 	if t.Certificate != nil {
-		cert, err := tls.X509KeyPair(t.Certificate.Chain, t.Certificate.Key)
+		cert, err := parseKeyPair(*t.Certificate)
 		if err != nil {
 			return nil, fmt.Errorf("client certificate for backends: %w", err)
 		}

@@ -1,8 +1,6 @@
 package proxy
 
 import (
-	"crypto/x509"
-	"encoding/pem"
 	"slices"
 	"strings"
 
@@ -42,12 +40,8 @@ func withIssued(t settings.TLS, issued map[string]settings.Certificate) (*settin
 func namesIn(certs []settings.Certificate) map[string]bool {
 	names := map[string]bool{}
 	for _, c := range certs {
-		block, _ := pem.Decode(c.Chain)
-		if block == nil {
-			continue
-		}
-		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
-			for _, name := range leaf.DNSNames {
+		if cert, err := parseKeyPair(c); err == nil {
+			for _, name := range cert.Leaf.DNSNames {
 				names[strings.ToLower(name)] = true
 			}
 		}

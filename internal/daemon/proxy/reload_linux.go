@@ -10,6 +10,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/sys/certchain"
+	"github.com/tandem-lb/tandem/lbcore"
 )
 
 // warmTime bounds the wait for the lookup and the first check of each backend that a reload brings. A backend that
@@ -23,6 +24,8 @@ type pendingReload struct {
 	newSockets map[string][]*os.File // listening sockets by Listen
 	began      time.Time
 	warmSent   bool // the keeper knows that the new backends have been checked
+
+	parsed []*lbcore.TLSConfig // keeps new certificates in their parseCache until the commit
 }
 
 // prepare checks a new configuration. The new pools exist from now on, so that their backends can be checked.
@@ -69,6 +72,9 @@ func (p *Process) tryPrepare(m *ipc.Prepare, files []*os.File) error {
 	frontends, err := p.frontends(r.start, fds)
 	if err != nil {
 		return err
+	}
+	for i := range frontends {
+		r.parsed = append(r.parsed, frontends[i].TLS)
 	}
 	// The first checks of a new pool may need a new root.
 	certchain.ReloadSystemRoots(p.log)
