@@ -32,7 +32,8 @@ func site(a *authority) testbedOption {
 		}
 		f.TLS.ClientCertHosts = []string{"example.com"}
 		f.Rules = []route.Rule{{Name: "all", Pool: "web"}}
-		f.Filters = []route.Filter{{Name: "first", Deny: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}, {Name: "other"}}
+		f.Filters = []route.Filter{{Name: "first"}, {Name: "other"}}
+		f.Filters[0].Deny = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
 		f.Filters[0].SetResponse = [][2]string{{"X-Filter", "first"}}
 		f.Filters[1].Hosts, f.Filters[1].SetResponse = []string{"other.example"}, [][2]string{{"X-Filter", "other"}}
 	}
@@ -43,7 +44,7 @@ func (l *testbed) reloadAndRelease(a *authority, kept ...string) {
 	l.t.Helper()
 	held := lbcore.WatchConfiguration(l.Proxy, "http", "web")
 	site(a)(nil, &l.fe, &l.pool)
-	l.pool.Policy = "leastconn"
+	l.pool.MaxIdle++
 	must(l.t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
 	must(l.t, l.SetPools([]lbcore.PoolConfig{l.pool}))
 	testenv.Until(l.t, "the old configuration is collected", func() (bool, string) {
@@ -160,17 +161,16 @@ func TestRequestsAndIdleConnectionsKeepNoOldConfiguration(t *testing.T) {
 			wantDone(get("/"))
 			l.reloadAndRelease(a)
 			// Until its response begins, a request may still go to another backend.
-			for path, kept := range map[string][]string{"/stream": nil, "/poll": {"policies", "pool"}} {
-				l.pool.Policy = "roundrobin"
-				must(t, l.SetPools([]lbcore.PoolConfig{l.pool}))
+			for path, kept := range map[string][]string{"/stream": nil, "/poll": {"pool"}} {
 				result := get(path)
 				<-arrived
 				l.reloadAndRelease(a, kept...)
 				goOn <- true
 				wantDone(result)
 			}
+			subject := route.NewCertificate(cfg.Certificates[0].Leaf).Subject
 			for _, line := range lines(3) {
-				wantInLine(t, line, `"rule":"all"`, `"pool":"web"`, `"status":200`, route.NewCertificate(cfg.Certificates[0].Leaf).Subject)
+				wantInLine(t, line, `"rule":"all"`, `"pool":"web"`, `"status":200`, subject)
 			}
 			if f := l.Snapshot().Frontends[0]; f.Counters.Accepted != 1 || f.Rules[0].Requests != 3 {
 				t.Errorf("%d connections and %d requests, want 1 and 3", f.Counters.Accepted, f.Rules[0].Requests)

@@ -13,10 +13,10 @@ func WatchConfiguration(p *Proxy, frontend, pool string) (held func() []string) 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	v, backends := p.frontends[frontend].view.Load(), p.pools[pool].view.Load()
-	parts := map[string]func() bool{"frontend": watch(v), "pool": watch(backends), "policies": watch(&backends.policies[0])}
+	parts := map[string]func() bool{"frontend": watch(v), "pool": watch(backends)}
 	if v.rules != nil {
 		parts["rules"], parts["routes"] = watch(&v.cfg.Rules[0]), watch(v.rules.table)
-		parts["actions"] = watch(&v.rules.actions[0])
+		parts["actions"], parts["compiled rules"] = watch(&v.rules.actions[0]), watch(v.rules.table.Rule(0))
 	}
 	if v.table != nil {
 		parts["filters"], parts["last filter"] = watch(v.table), watch(v.table.entries[len(v.table.entries)-1])
