@@ -45,7 +45,7 @@ func (x *exchange) matchRule() step {
 		return proceed
 	}
 	rule := &rules.actions[i]
-	(*rule.count)[x.w.slot].requests.Add(1)
+	x.w.slotOf(rule.matchedRule).requests.Add(1)
 	x.rule, x.responseEdits, x.filters = rule.matchedRule, rule.responseEdits, rule.filters
 	if rule.Pool != "" {
 		x.targetPool = rule.pool

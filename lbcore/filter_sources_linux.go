@@ -124,7 +124,7 @@ func newRuleRateFilter(_ *frontendView, rule *ruleAction) filter {
 func (x *exchange) limitRuleRate(rule *ruleAction) step {
 	s := x.limitRate(rule.rate, rule.rateID)
 	if s == respond {
-		(*rule.count)[x.w.slot].limited.Add(1)
+		x.w.slotOf(rule.matchedRule).limited.Add(1)
 	}
 	return s
 }

@@ -86,6 +86,20 @@ func newFrontend(name string, slots int, room func(*frontend)) *frontend {
 }
 
 func (f *frontend) configure(cfg FrontendConfig, pools map[string]*Pool, vouched vouchedHeaders) {
+	f.setView(cfg, cfg.compileRules(), pools, vouched)
+}
+
+// usePools points the frontend to another set of pools. Its rules need not be compiled again for that.
+func (f *frontend) usePools(pools map[string]*Pool) {
+	v := f.view.Load()
+	var rules *route.Table
+	if v.rules != nil {
+		rules = v.rules.table
+	}
+	f.setView(v.cfg, rules, pools, v.vouched)
+}
+
+func (f *frontend) setView(cfg FrontendConfig, rules *route.Table, pools map[string]*Pool, vouched vouchedHeaders) {
 	v := newView(f.name, cfg, pools)
 	v.vouched = vouched
 	var was *ruleset
@@ -94,7 +108,7 @@ func (f *frontend) configure(cfg FrontendConfig, pools map[string]*Pool, vouched
 		was, oldTable = old.rules, old.table
 		v.tls.inherit(old.tls)
 	}
-	v.rules = f.newRules(&cfg, pools, was)
+	v.rules = f.newRules(&cfg, rules, pools, was)
 	v.table = f.newFilters(&cfg, pools, oldTable)
 	v.limiter = f.newSourceLimiter(v)
 	v.buildFilters()

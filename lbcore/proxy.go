@@ -132,11 +132,12 @@ func (p *Proxy) SetPools(pools []PoolConfig) error {
 			pool.close()
 		}
 	}
-	p.pools = next
-	p.byName = slices.SortedFunc(maps.Values(next), func(a, b *Pool) int { return cmp.Compare(a.name, b.name) })
-	for _, f := range p.frontends {
-		cfg := f.view.Load().cfg
-		f.configure(cfg, p.pools, f.view.Load().vouched)
+	if !maps.Equal(p.pools, next) {
+		p.pools = next
+		p.byName = slices.SortedFunc(maps.Values(next), func(a, b *Pool) int { return cmp.Compare(a.name, b.name) })
+		for _, f := range p.frontends {
+			f.usePools(next)
+		}
 	}
 	p.notifyChange()
 	return nil
@@ -206,7 +207,9 @@ func (p *Proxy) setFrontends(set []FrontendConfig) error {
 	}
 	p.engine.useHTTP3s(http3, set, next)
 	for _, c := range set {
-		next[c.Name].configure(c, p.pools, vouched)
+		if f := p.frontends[c.Name]; f != nil { // the new ones have been configured above
+			f.configure(c, p.pools, vouched)
+		}
 	}
 	for name, f := range p.frontends {
 		if next[name] == nil {

@@ -7,8 +7,10 @@ func (x *exchange) ruleSlot() *ruleSlot {
 	if x.rule == nil {
 		return nil
 	}
-	return &(*x.rule.count)[x.w.slot]
+	return x.w.slotOf(x.rule)
 }
+
+func (w *worker) slotOf(r *matchedRule) *ruleSlot { return r.count.slot(w.slot, len(w.engine.workers)) }
 
 func (x *exchange) countRuleError() {
 	if n := x.ruleSlot(); n != nil {

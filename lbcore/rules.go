@@ -40,7 +40,19 @@ type matchedRule struct {
 }
 
 // ruleCount counts the requests that matched a rule. The counts survive a reload as long as the rule keeps its name.
-type ruleCount []ruleSlot
+type ruleCount struct {
+	slots atomic.Pointer[[]ruleSlot] // one for each loop; nil until the first request
+}
+
+// slot returns the counters of one of so many loops.
+func (c *ruleCount) slot(loop, loops int) *ruleSlot {
+	slots := c.slots.Load()
+	if slots == nil {
+		c.slots.CompareAndSwap(nil, new(make([]ruleSlot, loops)))
+		slots = c.slots.Load()
+	}
+	return &(*slots)[loop]
+}
 
 // ruleSlot is one loop's part of a ruleCount. It fills one cache line, so the slots of two loops share none.
 type ruleSlot struct {
@@ -76,9 +88,8 @@ func (c *FrontendConfig) effectiveRules() []route.Rule {
 	return route.FailClosed(c.Rules, c.Filters)
 }
 
-// newRules builds the ruleset for a new view of the frontend, or returns nil if there are no rules. was is the ruleset
-// in use, or nil. A rule that keeps its name takes over its counters and rate buckets from was.
-func (f *frontend) newRules(c *FrontendConfig, pools map[string]*Pool, was *ruleset) *ruleset {
+// compileRules returns nil if there are no rules.
+func (c *FrontendConfig) compileRules() *route.Table {
 	if len(c.Rules) == 0 {
 		return nil
 	}
@@ -86,8 +97,18 @@ func (f *frontend) newRules(c *FrontendConfig, pools map[string]*Pool, was *rule
 	if err != nil {
 		panic(err) // checkRules has accepted the rules
 	}
-	before := map[string]*ruleAction{}
+	return table
+}
+
+// newRules builds the ruleset for a new view of the frontend, or returns nil if table is nil. was is the ruleset in
+// use, or nil. A rule that keeps its name takes over its counters and rate buckets from was.
+func (f *frontend) newRules(c *FrontendConfig, table *route.Table, pools map[string]*Pool, was *ruleset) *ruleset {
+	if table == nil {
+		return nil
+	}
+	var before map[string]*ruleAction
 	if was != nil {
+		before = make(map[string]*ruleAction, len(was.actions))
 		for i := range was.actions {
 			before[was.actions[i].Name] = &was.actions[i]
 		}
@@ -96,7 +117,7 @@ func (f *frontend) newRules(c *FrontendConfig, pools map[string]*Pool, was *rule
 	for i := range c.Auth {
 		keys[c.Auth[i].Name], _ = newUserList(&c.Auth[i]) // the configuration was validated before
 	}
-	rs := &ruleset{table: table}
+	rs := &ruleset{table: table, actions: make([]ruleAction, 0, table.Rules())}
 	for i := range table.Rules() {
 		r := table.Rule(i)
 		a := ruleAction{Rule: r, matchedRule: &matchedRule{name: r.Name, index: i}, pool: pools[r.Pool]}
@@ -108,9 +129,8 @@ func (f *frontend) newRules(c *FrontendConfig, pools map[string]*Pool, was *rule
 		if b := before[a.Name]; b != nil {
 			a.count, a.rateID = b.count, b.rateID
 		} else {
-			n := make(ruleCount, len(f.slots))
 			f.lastRateID++
-			a.count, a.rateID = &n, f.lastRateID
+			a.count, a.rateID = new(ruleCount), f.lastRateID
 		}
 		rs.actions = append(rs.actions, a)
 	}
@@ -149,7 +169,7 @@ func (c *FrontendConfig) checkRules(bad func(string, ...any)) {
 	if c.Mode == ModeTCP || c.redirectsAll() {
 		bad("rules cannot be used with mode \"tcp\" or with a redirect to HTTPS")
 	}
-	if _, err := route.Compile(c.Rules); err != nil {
+	if err := route.Validate(c.Rules); err != nil {
 		bad("%v", err)
 		return
 	}
@@ -161,10 +181,11 @@ func (c *FrontendConfig) checkRules(bad func(string, ...any)) {
 }
 
 // snapshot returns the counts of all rules.
-func (rs *ruleset) snapshot() (out []RuleSnapshot) {
+func (rs *ruleset) snapshot() []RuleSnapshot {
 	if rs == nil {
 		return nil
 	}
+	out := make([]RuleSnapshot, 0, len(rs.actions))
 	for i := range rs.actions {
 		out = append(out, rs.actions[i].snapshot())
 	}
@@ -173,9 +194,13 @@ func (rs *ruleset) snapshot() (out []RuleSnapshot) {
 
 func (a *ruleAction) snapshot() RuleSnapshot {
 	s := RuleSnapshot{Name: a.Name}
+	slots := a.count.slots.Load()
+	if slots == nil {
+		return s
+	}
 	var latency Histogram
-	for k := range *a.count {
-		n := &(*a.count)[k]
+	for k := range *slots {
+		n := &(*slots)[k]
 		s.Requests += n.requests.Load()
 		s.Limited += n.limited.Load()
 		s.Errors += n.errors.Load()

@@ -439,8 +439,10 @@ var (
 func (c *checker) fields(reserved []string) {
 	r := c.r
 	c.lines("set_request_headers", r.SetRequest, reserved)
-	c.lines("add_request_headers", r.AddRequest, append([]string{"host"}, reservedInRequests...))
-	c.names("remove_request_headers", r.RemoveRequest, append([]string{"host"}, reserved...))
+	if len(r.AddRequest)+len(r.RemoveRequest) > 0 {
+		c.lines("add_request_headers", r.AddRequest, append([]string{"host"}, reservedInRequests...))
+		c.names("remove_request_headers", r.RemoveRequest, append([]string{"host"}, reserved...))
+	}
 	c.lines("set_response_headers", r.SetResponse, reservedInResponses)
 	c.lines("add_response_headers", r.AddResponse, reservedInResponses)
 	c.names("remove_response_headers", r.RemoveResponse, reservedInResponses)

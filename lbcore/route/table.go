@@ -67,8 +67,8 @@ type header struct {
 // Compile makes a Table. The error has all [Problem]s of all rules.
 func Compile(rules []Rule) (*Table, error) { return newTable(rules, false, nil) }
 
-func newTable(rules []Rule, raw bool, fallback *rule) (*Table, error) {
-	t := &Table{raw: raw, fallback: fallback}
+// Validate returns the error that [Compile] would return, at a small part of its cost.
+func Validate(rules []Rule) error {
 	var errs []error
 	if len(rules) > MaxRules {
 		errs = append(errs, fmt.Errorf("%d rules: want at most %d", len(rules), MaxRules))
@@ -84,11 +84,18 @@ func newTable(rules []Rule, raw bool, fallback *rule) (*Table, error) {
 		}
 		names[r.Name] = true
 	}
-	if err := errors.Join(errs...); err != nil {
+	return errors.Join(errs...)
+}
+
+func newTable(rules []Rule, raw bool, fallback *rule) (*Table, error) {
+	if err := Validate(rules); err != nil {
 		return nil, err
 	}
-	for _, r := range rules {
-		c := newRuleFor(&r, raw)
+	t := &Table{rules: make([]rule, 0, len(rules)), raw: raw, fallback: fallback}
+	rules = slices.Clone(rules)
+	for i := range rules {
+		r := &rules[i]
+		c := newRuleFor(r, raw)
 		t.rules = append(t.rules, c)
 		t.paths = t.paths || c.readsPath() || c.rewrite != nil
 		t.hosts = t.hosts || c.byHost || len(r.NotHosts) > 0

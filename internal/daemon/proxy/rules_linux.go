@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/lbcore"
@@ -11,6 +12,7 @@ import (
 // traffic only once they have any, so that thousands of idle rules add nothing to each report and scrape.
 func ruleStates(rules []lbcore.RuleSnapshot) (out []status.Rule) {
 	var noRequests lbcore.Histogram
+	out = slices.Grow(out, len(rules))
 	for i, r := range rules {
 		s := status.Rule{Name: r.Name, Requests: r.Requests, Limited: r.Limited}
 		switch {
