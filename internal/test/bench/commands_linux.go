@@ -63,6 +63,11 @@ var subcommands = []subcommand{
 		defaults: options{n: 3, duration: 4 * time.Second, scenarios: []string{shapeBackends, shapePools}},
 		peers:    []string{"haproxy"}, needs: largeMissing, run: large,
 	},
+	{
+		name: "reloads", flags: "n scenario peer tandem before",
+		defaults: options{n: 3, scenarios: []string{shapeHosts, shapeCertificates}},
+		peers:    []string{"haproxy"}, needs: largeMissing, run: reloads,
+	},
 	{name: "spread", flags: "json n peer tandem", defaults: options{n: 3}, peers: keepalivedPeers, needs: needPeers, run: measureSpread},
 	{name: "forward", flags: "json n peer tandem", defaults: options{n: 3}, peers: keepalivedPeers, needs: needPeers, run: measureForward},
 	{

@@ -370,12 +370,16 @@ func certificatePath(dir string) string { return filepath.Join(dir, "bench.pem")
 
 // writeCertificate makes one certificate for all proxies, with a key on P-256.
 func writeCertificate(dir string) error {
+	return writeCertificateFor("bench.example", certificatePath(dir))
+}
+
+func writeCertificateFor(name, file string) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return err
 	}
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), DNSNames: []string{"bench.example"},
+		SerialNumber: big.NewInt(1), DNSNames: []string{name},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(30 * 24 * time.Hour),
 	}
 	cert, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
@@ -388,7 +392,7 @@ func writeCertificate(dir string) error {
 	}
 	out := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert})
 	out = append(out, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})...)
-	return os.WriteFile(certificatePath(dir), out, 0o600)
+	return os.WriteFile(file, out, 0o600)
 }
 
 // The proxies' host. Generator and backend run there too, and all use its loopback device.

@@ -860,6 +860,8 @@ func serveConn(c net.Conn, small, big, site []byte) {
 			answer = big
 		case bytes.HasPrefix(buf[:n], app):
 			answer = site
+		case bytes.HasPrefix(buf[:n], upgradeRequest):
+			answer = upgradeResponse
 		}
 		if _, err := c.Write(answer); err != nil || bytes.HasSuffix(buf[:n], last) {
 			return
