@@ -175,7 +175,7 @@ var parts = []part{
 
 	{"internal/test/acmetest", nil, "a certificate authority for tests"},
 	{"internal/test/arch", nil, "reads the others as text"},
-	{"internal/test/bench", imports("lab test/databases test/kit test/sessions test/testenv"), "measures processes, so it needs none of their packages"},
+	{"internal/test/bench", imports("lab test/certtest test/databases test/kit test/sessions test/testenv"), "measures processes, so it needs none of their packages"},
 	{"internal/test/certtest", nil, "issues certificates"},
 	{"internal/test/configtest", imports("config"), "draws configurations from the schema"},
 	{"internal/test/databases", imports("lab test/doctest test/kit test/testenv"), "runs real clusters behind the processes, as the recipes say"},

@@ -68,6 +68,7 @@ var subcommands = []subcommand{
 		defaults: options{n: 3, scenarios: []string{shapeHosts, shapeCertificates}},
 		peers:    []string{"haproxy"}, needs: largeMissing, run: reloads,
 	},
+	{name: "sites", flags: "scenario tandem", defaults: options{scenarios: siteCounts}, run: measureSites},
 	{name: "spread", flags: "json n peer tandem", defaults: options{n: 3}, peers: keepalivedPeers, needs: needPeers, run: measureSpread},
 	{name: "forward", flags: "json n peer tandem", defaults: options{n: 3}, peers: keepalivedPeers, needs: needPeers, run: measureForward},
 	{
