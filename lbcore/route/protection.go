@@ -73,15 +73,14 @@ type Hidden struct {
 // Hidden finds the rules by which requests may bypass a later rule that protects, and pairs each with the first such
 // later rule. Two regular expressions are assumed to overlap, unless they are anchored and begin differently.
 func (t *Table) Hidden() (all []Hidden) {
-	var protecting []int
-	for k, r := range t.rules {
-		if r.Auth != "" || r.Rate != nil || r.Status >= 400 {
-			protecting = append(protecting, k)
-		}
-	}
+	protectors := protectorsOf(t.rules)
 	lastTaker := map[int]int{} // as a rule, the same one takes a later rule's requests each time
 	for i := range t.rules {
 		first := &t.rules[i]
+		if !first.forwards() {
+			continue
+		}
+		protecting := protectors.near(first)
 		above, _ := slices.BinarySearch(protecting, i)
 		for _, k := range protecting[above:] {
 			later := &t.rules[k]
@@ -102,6 +101,48 @@ func (t *Table) Hidden() (all []Hidden) {
 		}
 	}
 	return all
+}
+
+// protectors are the indexes of the rules with a protection, in ascending order.
+type protectors struct {
+	all     []int
+	byHost  map[string][]int // those that are only for exact hosts
+	general []int            // the others
+}
+
+func protectorsOf(rules []rule) protectors {
+	p := protectors{byHost: map[string][]int{}}
+	for k := range rules {
+		r := &rules[k]
+		if r.Auth == "" && r.Rate == nil && r.Status < 400 {
+			continue
+		}
+		if p.all = append(p.all, k); !r.hasOnlyExactHosts() {
+			p.general = append(p.general, k)
+			continue
+		}
+		for _, h := range r.hosts {
+			p.byHost[string(h.name)] = append(p.byHost[string(h.name)], k)
+		}
+	}
+	return p
+}
+
+// near leaves out rules that are for other hosts than r, so that many sites are not compared with each other.
+func (p protectors) near(r *rule) []int {
+	if !r.hasOnlyExactHosts() {
+		return p.all
+	}
+	near := slices.Clone(p.general)
+	for _, h := range r.hosts {
+		near = append(near, p.byHost[string(h.name)]...)
+	}
+	slices.Sort(near)
+	return slices.Compact(near)
+}
+
+func (c *rule) hasOnlyExactHosts() bool {
+	return len(c.hosts) > 0 && c.hostRegex == nil && every(c.hosts, func(h host) bool { return !h.wildcard })
 }
 
 // HiddenFor returns the protections that a request bypasses by matching rule i: the later rules that also fit the
