@@ -149,8 +149,8 @@ func newCheck() *cobra.Command {
 		Short:   "validate a configuration file",
 		GroupID: groupSetup,
 		Args:    cobra.MaximumNArgs(1),
-		Long: `Report every error in a configuration file and its site files, with its line and a suggested
-fix. As root, also check that the balancer's user can read the keys and certificates. The
+		Long: `Report up to 1000 errors in a configuration file and its site files, with lines and suggested
+fixes. As root, also check that the balancer's user can read the keys and certificates. The
 default is the file that 'tandem init' wrote on this host.`,
 		Example: "  tandem check\n  tandem check /etc/tandem/tandem.toml\n  tandem check --agent /etc/tandem/agent.toml",
 		RunE: func(cmd *cobra.Command, args []string) error {

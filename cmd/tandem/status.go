@@ -48,7 +48,7 @@ health check.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := api.NewClient(opts.socket)
 			if health {
-				s, err := client.Status(cmd.Context())
+				s, err := client.BriefStatus(cmd.Context())
 				if err != nil {
 					return err
 				}

@@ -140,7 +140,7 @@ func (w *watching) warnOfBackups(ctx context.Context, errOut io.Writer) {
 	}
 	for warned := false; ; {
 		onlyBackups := !slices.ContainsFunc(clients, func(c *api.Client) bool {
-			s, err := c.Status(ctx)
+			s, err := c.BriefStatus(ctx)
 			return err != nil || len(s.Groups) == 0 || s.Groups[0].State == hook.Active
 		})
 		if onlyBackups && !warned {

@@ -256,9 +256,9 @@ func ParseAgent(name string, data []byte, readFile func(string) ([]byte, error))
 }
 
 func (c *agentChecker) parse(path string, data []byte, f AgentFlags) (*Agent, error) {
-	root, src := newTable(position{file: "flags"}), (*source)(nil)
+	root := newTable(whole("flags"))
 	if data != nil {
-		if root, src, c.errs = readTree(path, data); root == nil {
+		if root, _, c.errs = readTree(path, data); root == nil {
 			return nil, c.sorted()
 		}
 	}
@@ -266,9 +266,6 @@ func (c *agentChecker) parse(path string, data []byte, f AgentFlags) (*Agent, er
 	var raw rawAgent
 	c.fill(&raw, root, "")
 	a := c.agent(path, &raw)
-	if src != nil {
-		c.validate(src)
-	}
 	if err := c.sorted(); err != nil {
 		return nil, err
 	}
@@ -314,7 +311,7 @@ func (f *AgentFlags) command(c *agentChecker, root *node) {
 		c.add(earlier.key, "there is a command after --, too, which is the process called app", "give this one another name, or leave out the command")
 		return
 	}
-	p := newTable(position{file: "--"})
+	p := newTable(whole("--"))
 	p.flags("command", "--", f.Command)
 	p.flag("restart", "--restart", kindText, f.Restart)
 	p.flag("restart_limit", "--restart-limit", kindNumber, f.RestartLimit)
@@ -356,9 +353,9 @@ func (f *AgentFlags) apps(c *agentChecker, root *node) {
 	}
 	switch {
 	case len(f.Ports) == 0:
-		c.add(position{file: "--port"}, "is required with --pool", "say where the app listens: --port 3000")
+		c.add(whole("--port"), "is required with --pool", "say where the app listens: --port 3000")
 	case len(f.Pools) == 0:
-		c.add(position{file: "--pool"}, "is required with --port", "say which pool the app serves: --pool web")
+		c.add(whole("--pool"), "is required with --port", "say which pool the app serves: --pool web")
 	}
 	if len(c.errs) > 0 {
 		c.partial = true
@@ -366,11 +363,11 @@ func (f *AgentFlags) apps(c *agentChecker, root *node) {
 	}
 	for flag, values := range map[string][]string{"--pool": f.Pools, "--weight": f.Weights, "--check": f.Checks} {
 		if n := len(values); n > 1 && n != len(f.Ports) {
-			c.add(position{file: flag}, fmt.Sprintf("is given %d times, but the number of --port flags is %d", n, len(f.Ports)), "give it once for all ports, or once for each, in the same order")
+			c.add(whole(flag), fmt.Sprintf("is given %d times, but the number of --port flags is %d", n, len(f.Ports)), "give it once for all ports, or once for each, in the same order")
 			c.partial = true
 		}
 	}
-	at := position{file: "flags"}
+	at := whole("flags")
 	apps := &node{kind: kindList, headers: true, key: at, at: at}
 	for i := range f.Ports {
 		app, check := newTable(at), newTable(at)
@@ -418,7 +415,7 @@ func (n *node) sub(name string) *node {
 		}
 		return child
 	}
-	child := newTable(position{file: "flags"})
+	child := newTable(whole("flags"))
 	n.put(name, child)
 	return child
 }
@@ -471,7 +468,7 @@ func (c *agentChecker) memberName(t text, apps []App) string {
 	}
 	host, err := os.Hostname()
 	if err != nil {
-		c.add(position{file: "--name"}, fmt.Sprintf("is needed: this machine's host name cannot be found: %v", err), "give it: --name web1")
+		c.add(whole("--name"), fmt.Sprintf("is needed: this machine's host name cannot be found: %v", err), "give it: --name web1")
 		return ""
 	}
 	if len(apps) == 0 {
@@ -531,7 +528,7 @@ func (c *agentChecker) apps(a *Agent, raw *rawAgent) {
 		a.Apps = append(a.Apps, app)
 	}
 	if len(raw.App) == 0 && a.Docker.Socket == "" && !c.partial {
-		c.add(position{file: cmp.Or(a.Path, "flags")}, "names no app to announce",
+		c.add(whole(cmp.Or(a.Path, "flags")), "names no app to announce",
 			"add [[app]] with pool and port, or give --pool and --port; or --docker for containers; "+
 				"or run 'sudo tandem init --invite --app-port PORT' on a balancer")
 	}

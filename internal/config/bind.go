@@ -154,7 +154,7 @@ func (b binder) table(n *node, v reflect.Value, path string) {
 		if name == UnacceptedKey {
 			b.add(n.fields[name].key, "'tandem import' could not keep the meaning of these lines, and nobody has accepted that",
 				"read the import's report, add what you need to this file, and then delete the key "+UnacceptedKey)
-		} else if !keys.known[name] {
+		} else if !keys.known[name] && !b.isFull() {
 			b.add(n.fields[name].key, fmt.Sprintf("unknown key %q", name), b.unknownRemedy(name, keys.known))
 		}
 	}
@@ -218,8 +218,7 @@ func (b binder) tables(n *node, v reflect.Value, tag reflect.StructTag, path str
 		b.add(n.key, fmt.Sprintf("%s is %s, but must be a list of tables", path, n.kind), remedy)
 		return
 	}
-	b.atMost(n, len(n.items), tag, path)
-	for _, item := range n.items {
+	for _, item := range n.items[:b.atMost(n, len(n.items), tag, path)] {
 		if item.kind != kindTable {
 			b.partial = true
 			b.add(item.at, fmt.Sprintf("this is %s, but must be a table", item.kind), remedy)
@@ -243,8 +242,7 @@ func (b binder) tablesByName(n *node, v reflect.Value, tag reflect.StructTag, pa
 		b.add(n.key, fmt.Sprintf("%s is %s, but must contain named tables", path, n.kind), remedy)
 		return
 	}
-	b.atMost(n, len(n.order), tag, path)
-	for _, name := range n.order {
+	for _, name := range n.order[:b.atMost(n, len(n.order), tag, path)] {
 		item := n.fields[name]
 		switch {
 		case item.broken:
@@ -260,10 +258,15 @@ func (b binder) tablesByName(n *node, v reflect.Value, tag reflect.StructTag, pa
 	}
 }
 
-func (b binder) atMost(n *node, count int, tag reflect.StructTag, path string) {
-	if limit, err := strconv.Atoi(tag.Get("max")); err == nil && count > limit {
-		b.add(n.key, fmt.Sprintf("%s has %d entries, more than the %d that are allowed", path, count, limit), "")
+// atMost reports more entries than the tag allows. It returns how many of them are to be read.
+func (b binder) atMost(n *node, count int, tag reflect.StructTag, path string) int {
+	limit, err := strconv.Atoi(tag.Get("max"))
+	if err != nil || count <= limit {
+		return count
 	}
+	b.partial = true
+	b.add(n.key, fmt.Sprintf("%s has %d entries, more than the %d that are allowed", path, count, limit), "")
+	return limit
 }
 
 // bindLeaf sets one value. It parses the value and checks it against the limits in its tag, or sets the default.
@@ -427,9 +430,9 @@ func (b binder) parseList(n *node, tag reflect.StructTag) ([]text, *problem) {
 		}
 		return nil, p
 	}
-	b.atMost(n, len(n.items), tag, "the list")
-	texts := slices.Grow([]text(nil), len(n.items))
-	for _, item := range n.items {
+	items := n.items[:b.atMost(n, len(n.items), tag, "the list")]
+	texts := slices.Grow([]text(nil), len(items))
+	for _, item := range items {
 		v, p := parseText(item, "")
 		if p != nil {
 			b.add(item.at, "this item "+p.msg, p.remedy)

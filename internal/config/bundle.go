@@ -87,12 +87,28 @@ func (b *Bundle) Parse(path string) (*Config, error) {
 	return cfg, err
 }
 
-// ParseWithSitesOf is like [Bundle.Parse], but also has the sites of other that b lacks.
-func (b *Bundle) ParseWithSitesOf(other *Bundle, path string) (*Config, error) {
-	both := &Bundle{Files: map[string]File{}}
+// Written returns what the bundle's text and sites set. It checks no more than single values and reads no other file, so
+// it is much quicker than [Bundle.Parse].
+func (b *Bundle) Written(path string) (Written, error) {
+	root, _, errs := readTree(path, b.Text)
+	c := &checker{errs: errs, read: b.read, list: b.list}
+	if root == nil {
+		return nil, c.sorted()
+	}
+	c.include(path, root)
+	raw := c.bind(root)
+	if err := c.sorted(); err != nil {
+		return nil, err
+	}
+	return c.written(raw), nil
+}
+
+// WithSitesOf returns the bundle with the sites of other that b lacks. It may have files that it does not name.
+func (b *Bundle) WithSitesOf(other *Bundle) *Bundle {
+	both := &Bundle{Text: b.Text, Files: map[string]File{}}
 	maps.Copy(both.Files, other.Files)
 	maps.Copy(both.Files, b.Files)
-	return parseWithSlips(path, b.Text, both.reader())
+	return both
 }
 
 func (b *Bundle) read(name string) ([]byte, error) {

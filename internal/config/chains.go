@@ -218,10 +218,13 @@ func (s *Summary) chainDifference(new *Summary, key string) string {
 // an intermediate certificate is missing, so s keeps the findings for the next call. before may be empty.
 func (s *Summary) FindFlaws(before *Summary) map[string]string {
 	flaws := map[string]string{}
-	for _, set := range s.Chains {
+	s.Chains = slices.Clone(s.Chains) // a copy of the summary keeps its own
+	for k, set := range s.Chains {
 		if set.Kind != FrontendCertificate {
 			continue
 		}
+		set.Files = slices.Clone(set.Files)
+		s.Chains[k] = set
 		was := before.counterpart(set)
 		for i, f := range set.Files {
 			old := was.file(f.Name)

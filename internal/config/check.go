@@ -31,7 +31,8 @@ type checker struct {
 	cfg    *Config // the result so far
 	listed int     // networks so far in the lists that have files
 
-	uses map[string]poolUse // by the pool's name
+	networkLists map[string][]netip.Prefix // by file
+	uses         map[string]poolUse        // by the pool's name
 
 	sites    []*site // in the order in which they are included
 	includes []includeCount
@@ -40,7 +41,7 @@ type checker struct {
 // check turns a complete raw configuration into a checked one. The order matters: later checks use c.cfg.
 func (c *checker) check(path string, raw *rawConfig) {
 	cfg := &Config{Path: path, Nodes: map[string]Node{}, Cluster: c.cluster(&raw.Cluster)}
-	c.cfg = cfg
+	c.cfg, c.networkLists = cfg, map[string][]netip.Prefix{}
 	cfg.Control, cfg.AccessLog, cfg.Stats, cfg.Log = c.control(&raw.Control), c.access(&raw.Access), c.stats(&raw.Stats), Log{Level: level(raw.Log.Level)}
 	cfg.Syslog = c.collectors(raw.Access.Syslog)
 	cfg.Proxy = Proxy{
@@ -534,7 +535,7 @@ func (c *checker) templates(raws []*rawTemplate) []settings.Template {
 			Timeout: raw.Timeout.V, Quiescence: raw.Quiescence.V, Keep: raw.Keep.V,
 		}
 		if raw.Source.Set && !raw.Source.Bad {
-			t.Sum = c.checksum(t.Source)
+			t.Sum = c.checksum(raw.Source.At, t.Source)
 		}
 		if raw.Check.Set {
 			t.Check = c.argv(raw.Check, "check")
@@ -557,8 +558,11 @@ func (c *checker) templates(raws []*rawTemplate) []settings.Template {
 }
 
 // checksum returns the checksum of a file, or "" if this process cannot read it, which is not an error.
-func (f *files) checksum(file string) string {
+func (f *files) checksum(at position, file string) string {
 	text, err := f.read(file)
+	if errors.Is(err, errNotRegular) {
+		f.warn(at, file+" is not a regular file, so the template will fail", "")
+	}
 	if err != nil && !errors.Is(err, errTooOpen) {
 		return ""
 	}
@@ -594,7 +598,7 @@ func (r *report) users(l list) (all []settings.User) {
 			problem = "a user is a name and the hash of a password, with a colon between them"
 		}
 		if problem != "" {
-			t.At.src, t.At.flag = nil, nil // an error with the line would show a password
+			t.At.secret = true // an error with the line would show a password
 			r.add(t.At, problem, `make one by: htpasswd -nbB NAME PASSWORD`)
 			continue
 		}

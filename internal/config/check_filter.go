@@ -135,7 +135,7 @@ func (c *frontendChecker) hidingRules(rules []route.Rule) {
 		if strings.HasPrefix(first, ExemptPrefix) {
 			continue
 		}
-		if at := c.raw.Rule[h.Rule].Key; at.file != c.raw.Rule[h.By].Key.file {
+		if at := c.raw.Rule[h.Rule].Key; at.file() != c.raw.Rule[h.By].Key.file() {
 			later += " in " + at.String()
 		}
 		remedy := "move the " + h.What + " to a [[frontend.filter]], which applies whichever rule routes the request"

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"net/netip"
 	"path/filepath"
@@ -27,7 +26,7 @@ import (
 // frontends checks all [[frontend]] tables. auths are the existing groups of users.
 func (c *checker) frontends(raws []*rawFrontend, auths map[string]settings.Auth) (all []settings.Frontend) {
 	if len(raws) == 0 && len(c.cfg.VIPs) == 0 && !c.partial { // a VIP may be for other services on this host
-		c.add(position{file: c.cfg.Path}, "there is neither a frontend nor a VIP: there would be nothing to do",
+		c.add(whole(c.cfg.Path), "there is neither a frontend nor a VIP: there would be nothing to do",
 			"add [[frontend]] with listen and pool; on a new machine, 'sudo tandem init' writes the file")
 	}
 	names := map[string]position{}
@@ -169,11 +168,19 @@ func (r *report) addedHeader(t text, example string) string {
 	return t.V
 }
 
+// maxSuggestions is the number of errors after which no similar pool is suggested, since that looks at all pools.
+const maxSuggestions = 50
+
 func (c *frontendChecker) unknownPool(t text) {
-	known := slices.Sorted(maps.Keys(c.pools))
-	remedy := didYouMean(t.V, known)
-	if len(known) == 0 || remedy[0] != 'd' {
-		remedy = fmt.Sprintf("add [pool.%s]", t.V)
+	remedy := fmt.Sprintf("add [pool.%s]", t.V)
+	if len(c.errs) < maxSuggestions {
+		known := make([]string, 0, len(c.pools))
+		for i := range c.cfg.Pools {
+			known = append(known, c.cfg.Pools[i].Name)
+		}
+		if meant := Nearest(t.V, append(known, settings.MetricsPool, settings.StatsPool)); meant != "" {
+			remedy = fmt.Sprintf("did you mean %q?", meant)
+		}
 	}
 	c.add(t.At, fmt.Sprintf("there is no pool %q", t.V), remedy)
 }
@@ -659,15 +666,16 @@ func (c *frontendChecker) auth() (used []settings.Auth) {
 	for _, f := range c.raw.Filter {
 		entries = append(entries, &f.rawEntry)
 	}
+	seen := map[string]bool{}
 	for _, r := range entries {
 		name := r.UserList.V
 		a, known := c.auths[name]
 		switch {
-		case !r.UserList.Set || r.UserList.Bad || slices.ContainsFunc(used, func(u settings.Auth) bool { return u.Name == name }):
+		case !r.UserList.Set || r.UserList.Bad || seen[name]:
 		case !known && !c.partial:
 			c.add(r.UserList.At, fmt.Sprintf("there is no user list %q", name), fmt.Sprintf("add [auth.%s]", name))
 		case known:
-			used = append(used, a)
+			used, seen[name] = append(used, a), true
 		}
 	}
 	return used

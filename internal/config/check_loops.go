@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"sync"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
 )
@@ -22,12 +23,17 @@ func (c *checker) proxyLoops(raw *rawConfig) {
 		}
 	}
 	hosts := c.balancerHosts()
+	targets := make([]func() map[string]bool, len(c.cfg.Frontends))
+	for i := range targets {
+		targets[i] = sync.OnceValue(func() map[string]bool { return targetsOf(&c.cfg.Frontends[i]) })
+	}
 	for _, pool := range slices.Sorted(maps.Keys(raw.Pool)) {
+		sendsToPool := func(frontend int) bool { return targets[frontend]()[pool] }
 		for _, t := range raw.Pool[pool].Backends.V {
 			if ap, err := netip.ParseAddrPort(firstWord(t.V)); err == nil && own[ap] {
 				c.add(t.At, fmt.Sprintf("%s is a frontend of these balancers: requests would loop", ap),
 					"give the app's own address")
-			} else if f := c.frontendAt(firstWord(t.V), hosts, pool); f != nil {
+			} else if f := c.frontendAt(firstWord(t.V), hosts, sendsToPool); f != nil {
 				// Only a warning: a stored version with such a backend must load, and a host in join need not be a balancer.
 				c.warn(t.At, fmt.Sprintf("%s is a balancer's own frontend %s, which uses this pool, so requests may loop",
 					firstWord(t.V), f.Name), "give the app's own address and port")
@@ -55,7 +61,7 @@ func (c *checker) balancerHosts() map[string]bool {
 }
 
 // frontendAt returns the frontend at a backend's address on one of these hosts, if it sends to its pool; or nil.
-func (c *checker) frontendAt(backend string, hosts map[string]bool, pool string) *settings.Frontend {
+func (c *checker) frontendAt(backend string, hosts map[string]bool, sendsToPool func(int) bool) *settings.Frontend {
 	host, port, _ := net.SplitHostPort(backend)
 	addr, _ := netip.ParseAddr(host) // it may be a name
 	if !hosts[host] && !addr.IsLoopback() {
@@ -66,16 +72,23 @@ func (c *checker) frontendAt(backend string, hosts map[string]bool, pool string)
 		if f.Mode == "nat" || f.Mode == "forward" { // they take only what is sent to a VIP
 			continue
 		}
-		if at := f.Addr(); strconv.Itoa(int(at.Port())) == port && settings.Covers(at.Addr(), addr) && sendsTo(f, pool) {
+		if at := f.Addr(); strconv.Itoa(int(at.Port())) == port && settings.Covers(at.Addr(), addr) && sendsToPool(i) {
 			return f
 		}
 	}
 	return nil
 }
 
-func sendsTo(f *settings.Frontend, pool string) bool {
-	_, byRule := protections(f)[pool]
-	return byRule || f.PlainPool == pool || slices.ContainsFunc(f.SNI, func(to [2]string) bool { return to[1] == pool })
+// targetsOf returns the pools to which a frontend sends clients.
+func targetsOf(f *settings.Frontend) map[string]bool {
+	pools := map[string]bool{f.PlainPool: true}
+	for pool := range protections(f) {
+		pools[pool] = true
+	}
+	for _, to := range f.SNI {
+		pools[to[1]] = true
+	}
+	return pools
 }
 
 // addRelays tells each pool of its frontends for TCP and UDP. A running balancer needs them to find the loops that only

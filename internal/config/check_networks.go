@@ -100,12 +100,23 @@ func (c *frontendChecker) addNetworks(table string, names list, to *[]netip.Pref
 	return true
 }
 
+// networkFile returns the networks of a file, which is read once. One with an error is reported where it is named first.
 func (c *frontendChecker) networkFile(name text) (_ []netip.Prefix, ok bool) {
+	networks, known := c.networkLists[name.V]
+	if !known {
+		networks = c.readNetworks(name)
+		c.networkLists[name.V] = networks
+	}
+	return networks, networks != nil
+}
+
+// readNetworks returns nil only after an error.
+func (c *frontendChecker) readNetworks(name text) []netip.Prefix {
 	data, err := c.read(name.V)
 	if err != nil && !errors.Is(err, errTooOpen) {
 		c.add(name.At, fmt.Sprintf("cannot read %s: %v", name.V, withoutPath(err)),
 			cmp.Or(deniedRemedy(err), relativeRemedy(name.At)))
-		return nil, false
+		return nil
 	}
 	networks, err := netlist.Parse(data)
 	if err != nil {
@@ -117,11 +128,10 @@ func (c *frontendChecker) networkFile(name text) (_ []netip.Prefix, ok bool) {
 			}
 		}
 		c.add(name.At, fmt.Sprintf("%s: %v", name.V, err), remedy)
+		return nil
 	}
-	if !slices.ContainsFunc(c.cfg.networkFiles, func(known networkFile) bool { return known.Name == name.V }) {
-		c.cfg.networkFiles = append(c.cfg.networkFiles, outlineOfNetworks(name.V, data, networks))
-	}
-	return networks, err == nil
+	c.cfg.networkFiles = append(c.cfg.networkFiles, outlineOfNetworks(name.V, data, networks))
+	return networks
 }
 
 func sumOfNetworks(all []netip.Prefix) []byte {

@@ -169,7 +169,7 @@ func (r *report) hashSlips(users list) {
 			continue // it has been reported
 		}
 		if damage := password.Damage(hash); damage != "" {
-			t.At.src, t.At.flag = nil, nil // the error must not show the hash
+			t.At.secret = true // the error must not show the hash
 			r.slip(t.At, fmt.Sprintf("no password fits the hash of %s: %s", textfile.Trim(name), damage),
 				"copy the whole hash again, with one user in each item, or make a new one by: htpasswd -nB NAME")
 		}

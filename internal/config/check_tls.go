@@ -309,8 +309,17 @@ func (f *files) pair(t text, cert *settings.Certificate, keyFile string) bool {
 	return true
 }
 
-// caCerts reads the certificates of the authorities; nil if none are named.
-func (f *files) caCerts(t text) []byte { return f.authorities(t, false) }
+// caCerts reads the certificates of the authorities; nil if none are named. A good file is read once, since all pools
+// may name it.
+func (f *files) caCerts(t text) []byte {
+	if f.caFiles == nil {
+		f.caFiles = map[string][]byte{}
+	}
+	if f.caFiles[t.V] == nil {
+		f.caFiles[t.V] = f.authorities(t, false)
+	}
+	return f.caFiles[t.V]
+}
 
 // authorities is caCerts. For the authorities of clients, the result has the revocation lists of the file, too.
 func (f *files) authorities(t text, ofClients bool) []byte {

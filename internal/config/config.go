@@ -57,7 +57,7 @@ type Config struct {
 	// order of the file.
 	Warnings Errors
 
-	settings   []setting // what differs from the defaults, in the order of the schema
+	settings   Written   // what differs from the defaults, in the order of the schema
 	bundle     *Bundle   // see [Config.Bundle]
 	lists      []content // of the keys that name files of networks
 	damagedCAs []string  // the digests of those ClientCAs whose files have an unreadable part
@@ -220,7 +220,7 @@ func readConfig(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, maxFile+1))
+	return io.ReadAll(io.LimitReader(f, MaxFile+1))
 }
 
 func readConfigRemedy(err error) string {
@@ -246,18 +246,14 @@ func Parse(name string, data []byte, readFile func(string) ([]byte, error)) (*Co
 
 // parseWithSlips is [Parse], but makes warnings of the slips if there are no other errors.
 func parseWithSlips(name string, data []byte, from reader) (*Config, error) {
-	root, src, errs := readTree(name, data)
+	root, _, errs := readTree(name, data)
 	c := &checker{errs: errs, read: from.read, list: from.list}
 	if root == nil {
 		return nil, c.sorted()
 	}
 	c.include(name, root)
 	cfg := c.config(name, root)
-	c.validate(src)
 	for _, s := range c.sites {
-		if !s.src.usual {
-			c.validate(s.src)
-		}
 		cfg.siteFiles, cfg.sites = append(cfg.siteFiles, s.file), append(cfg.sites, content{Key: s.key(), Sum: s.sum})
 	}
 	cfg.includes = c.includes
@@ -271,13 +267,22 @@ func parseWithSlips(name string, data []byte, from reader) (*Config, error) {
 
 // config binds and checks a whole tree. Its result is valid only if it added no errors to c.errs.
 func (c *checker) config(path string, root *node) *Config {
-	var raw rawConfig
-	c.fill(&raw, root, "")
+	raw := c.bind(root)
+	c.check(path, raw)
+	c.findSlips(raw)
+	c.cfg.settings = c.written(raw)
+	return c.cfg
+}
+
+func (c *checker) bind(root *node) *rawConfig {
+	raw := new(rawConfig)
+	c.fill(raw, root, "")
 	for _, f := range raw.Frontend {
 		c.arrangeSites(f)
 	}
-	c.check(path, &raw)
-	c.findSlips(&raw)
-	c.cfg.settings = append(settingsOf(&raw), settingsOfSites(c.sites)...)
-	return c.cfg
+	return raw
+}
+
+func (c *checker) written(raw *rawConfig) Written {
+	return append(settingsOf(raw), settingsOfSites(c.sites)...)
 }

@@ -240,7 +240,7 @@ func TestErrorsAreReadableByMachines(t *testing.T) {
 func TestAFileThatIsNotTextOrTooLargeIsRefused(t *testing.T) {
 	for name, data := range map[string]string{
 		"binary": "a = \"\xff\xfe\"\n",
-		"large":  strings.Repeat("#\n", maxFile/2+1),
+		"large":  strings.Repeat("#\n", MaxFile/2+1),
 		"deep":   small + "a = " + strings.Repeat("[", 100_000),
 	} {
 		_, err := Parse(name, []byte(data), readTestKey)
@@ -340,7 +340,7 @@ func TestNearKeysAreSuggestedAndFarOnesNot(t *testing.T) {
 		a, b string
 		want int
 	}{{"adress", "address", 1}, {"addrses", "address", 1}, {"", "abc", 3}, {"kitten", "sitting", 3}, {"same", "same", 0}} {
-		if got := editDistance(tc.a, tc.b); got != tc.want {
+		if got := editDistance(tc.a, tc.b, 4); got != tc.want {
 			t.Errorf("%q to %q: %d, want %d", tc.a, tc.b, got, tc.want)
 		}
 	}

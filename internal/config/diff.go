@@ -111,10 +111,13 @@ func (s *Summary) Diff(new *Summary) []Change {
 	for _, c := range s.Contents {
 		held[c.Key] = c
 	}
+	changed := map[string]bool{}
+	for _, c := range changes {
+		changed[c.Key] = true
+	}
 	for _, is := range new.Contents {
-		was, known := held[is.Key]
-		covered := func(c Change) bool { return c.Key == is.Key || strings.HasPrefix(is.Key, c.Key+".") }
-		if known && !bytes.Equal(was.Sum, is.Sum) && !slices.ContainsFunc(changes, covered) {
+		if was, known := held[is.Key]; known && !bytes.Equal(was.Sum, is.Sum) && !isWithin(is.Key, changed) {
+			changed[is.Key] = true
 			detail := s.chainDifference(new, is.Key)
 			if was.Networks != is.Networks {
 				detail = fmt.Sprintf("networks %d → %d", was.Networks, is.Networks)
@@ -146,6 +149,12 @@ func (s *Summary) Diff(new *Summary) []Change {
 		}
 	}
 	return changes
+}
+
+// isWithin reports whether a key, or a table that has it, is among some keys.
+func isWithin(key string, keys map[string]bool) bool {
+	table, _, hasTable := strings.CutLast(key, ".")
+	return keys[key] || hasTable && isWithin(table, keys)
 }
 
 // markCuts marks the changes by which a port goes from the proxy to the kernel, or back, or from one of the kernel's modes

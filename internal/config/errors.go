@@ -84,7 +84,7 @@ func indent(line string, n int) string {
 	return b.String()
 }
 
-// Errors contains all errors of a configuration, in the order of the file. It is the only error type that [Load],
+// Errors contains up to 1000 errors of a configuration, in the order of the file. It is the only error type that [Load],
 // [Parse], [FromFlags] and [Config.Apply] return, and it is never empty then.
 type Errors []*Error
 
@@ -105,12 +105,23 @@ type report struct {
 	partial  bool   // a table could not be read, so missing settings may have been in it
 }
 
-func (r *report) add(at position, msg, remedy string) {
-	r.errs = append(r.errs, at.error(msg, remedy))
-}
+// maxErrors limits the errors of a configuration, and likewise its warnings.
+const maxErrors = 1000
 
-func (r *report) warn(at position, msg, remedy string) {
-	r.warnings = append(r.warnings, at.error(msg, remedy))
+// isFull reports whether further errors are left out.
+func (r *report) isFull() bool { return len(r.errs) >= maxErrors }
+
+func (r *report) add(at position, msg, remedy string) { r.errs.add(at, msg, remedy) }
+
+func (r *report) warn(at position, msg, remedy string) { r.warnings.add(at, msg, remedy) }
+
+func (es *Errors) add(at position, msg, remedy string) {
+	if len(*es) == maxErrors-1 {
+		msg += fmt.Sprintf(" (only the first %d findings are listed)", maxErrors)
+	}
+	if len(*es) < maxErrors {
+		*es = append(*es, at.error(msg, remedy))
+	}
 }
 
 // gap reports a slip that is a [Gap].
@@ -136,32 +147,25 @@ func (r *report) sorted() error {
 	return inFileOrder(slices.Concat(r.errs, r.slips))
 }
 
-// editDistance counts the insertions, deletions, replacements and swaps of
-// neighbours that turn a into b (optimal string alignment).
-func editDistance(a, b string) int {
-	if max(len(a), len(b)) > 64 {
-		return 64 // no known word is similar to such a long one
+// editDistance counts the insertions, deletions, replacements and swaps of neighbours that turn a into b (optimal
+// string alignment). It stops counting at limit.
+func editDistance(a, b string, limit int) int {
+	if max(len(a)-len(b), len(b)-len(a)) >= limit {
+		return limit
 	}
-	before, prev := make([]int, len(b)+1), make([]int, len(b)+1)
-	for j := range prev {
-		prev[j] = j
+	for a != "" && b != "" && a[0] == b[0] {
+		a, b = a[1:], b[1:]
 	}
-	for i := 1; i <= len(a); i++ {
-		row := make([]int, len(b)+1)
-		row[0] = i
-		for j := 1; j <= len(b); j++ {
-			cost := 1
-			if a[i-1] == b[j-1] {
-				cost = 0
-			}
-			row[j] = min(prev[j]+1, row[j-1]+1, prev[j-1]+cost)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
-				row[j] = min(row[j], before[j-2]+1)
-			}
-		}
-		before, prev = prev, row
+	if a == "" || b == "" {
+		return len(a) + len(b)
 	}
-	return prev[len(b)]
+	rest := editDistance(a[1:], b[1:], limit-1)
+	rest = editDistance(a[1:], b, rest)
+	rest = editDistance(a, b[1:], rest)
+	if len(a) > 1 && len(b) > 1 && a[0] == b[1] && a[1] == b[0] {
+		rest = editDistance(a[2:], b[2:], rest)
+	}
+	return 1 + rest
 }
 
 // What follows guesses what people mean by what they type. Remedies suggest the guess. It is never used silently.
@@ -193,7 +197,7 @@ func Nearest(word string, known []string) string {
 	word = strings.ToLower(word)
 	best, distance := "", 3
 	for _, k := range known {
-		if d := editDistance(word, strings.ToLower(k)); d < distance && d < len(k) {
+		if d := editDistance(word, strings.ToLower(k), distance); d < distance && d < len(k) {
 			best, distance = k, d
 		}
 	}

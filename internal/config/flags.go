@@ -46,7 +46,7 @@ type Flags struct {
 func FromFlags(f Flags) (*Config, error) {
 	c := &checker{read: readKeyFile, list: withoutFolders(nil).list}
 	if f.Pool == "" && !f.addressOnly() {
-		c.add(position{file: "--pool"}, "is needed where there is no configuration file", "write one with 'tandem init', name it with --config, or name the pool that the apps join: --pool web")
+		c.add(whole("--pool"), "is needed where there is no configuration file", "write one with 'tandem init', name it with --config, or name the pool that the apps join: --pool web")
 		f.Pool = "unnamed"
 	}
 	cfg := c.config("", f.tree())
@@ -75,14 +75,14 @@ func (c *checker) nodeFor(o Overrides) Node {
 	if o.Name == "" {
 		var err error
 		if name.V, err = os.Hostname(); err != nil {
-			c.add(position{file: "--name"}, fmt.Sprintf("is needed: this machine's host name cannot be found: %v", err), "give it: --name lb1")
+			c.add(whole("--name"), fmt.Sprintf("is needed: this machine's host name cannot be found: %v", err), "give it: --name lb1")
 			return Node{}
 		}
-		name.At = position{file: "--name"}
+		name.At = whole("--name")
 	}
 	c.name(name, "this node's name")
 
-	flags := newTable(position{file: "flags"})
+	flags := newTable(whole("flags"))
 	flags.flag("interface", "--interface", kindText, o.Interface)
 	flags.flag("priority", "--priority", kindNumber, o.Priority)
 	flags.flag("advertise", "--advertise", kindText, o.Advertise)
@@ -126,7 +126,7 @@ func (c *Config) Misnamed() string {
 
 // logFor returns the log's settings. The flag overrides the file.
 func (c *checker) logFor(o Overrides) Log {
-	flags := newTable(position{file: "flags"})
+	flags := newTable(whole("flags"))
 	flags.flag("level", "--log-level", kindText, strings.ToLower(o.LogLevel))
 	var raw rawLogging
 	c.fill(&raw, flags, "log")
@@ -143,7 +143,7 @@ func (f *Flags) addressOnly() bool {
 
 // tree returns the tree of a file with the same content.
 func (f *Flags) tree() *node {
-	at := position{file: "flags"}
+	at := whole("flags")
 	cluster, control := newTable(at), newTable(at)
 	cluster.flags("join", "--join", f.Join)
 	cluster.flag("gossip", "--gossip", kindText, f.Gossip)
@@ -195,9 +195,9 @@ func (f *Flags) tree() *node {
 
 // flagValue is a value that was given as a flag.
 func flagValue(flag string, k kind, value string) *node {
-	at := position{file: flag, flag: &flagText{
+	at := position{src: &source{file: flag, flag: &flagText{
 		col: utf8.RuneCountInString(flag) + 2, width: max(1, utf8.RuneCountInString(value)), text: printable(flag + " " + value),
-	}}
+	}}}
 	return &node{kind: k, text: value, key: at, at: at}
 }
 
@@ -213,7 +213,7 @@ func (n *node) flags(key, flag string, values []string) {
 	if len(values) == 0 {
 		return
 	}
-	list := &node{kind: kindList, key: position{file: flag}, at: position{file: flag}}
+	list := &node{kind: kindList, key: whole(flag), at: whole(flag)}
 	for _, v := range values {
 		list.items = append(list.items, flagValue(flag, kindText, v))
 	}

@@ -11,14 +11,17 @@ import (
 type KeyFiles struct{ Gossip, Balancer string }
 
 // KeyFiles returns the names under which the configuration's [Bundle] has its keys.
-func (c *Config) KeyFiles() KeyFiles {
-	return KeyFiles{Gossip: c.fileOf("cluster.gossip_key_file"), Balancer: c.fileOf("cluster.balancer_key_file")}
+func (c *Config) KeyFiles() KeyFiles { return c.settings.KeyFiles() }
+
+// KeyFiles is [Config.KeyFiles].
+func (w Written) KeyFiles() KeyFiles {
+	return KeyFiles{Gossip: w.fileOf("cluster.gossip_key_file"), Balancer: w.fileOf("cluster.balancer_key_file")}
 }
 
 // fileOf returns the name of the file that a key names, or "".
-func (c *Config) fileOf(key string) (name string) {
-	if i := slices.IndexFunc(c.settings, func(s setting) bool { return s.Name == key }); i >= 0 {
-		name, _ = strconv.Unquote(c.settings[i].Value) // a value that is not set has no quotes
+func (w Written) fileOf(key string) (name string) {
+	if i := slices.IndexFunc(w, func(s setting) bool { return s.Name == key }); i >= 0 {
+		name, _ = strconv.Unquote(w[i].Value) // a value that is not set has no quotes
 	}
 	return name
 }
@@ -42,7 +45,7 @@ func KeysIn(data []byte) [][]byte {
 // KeyFileOnDisk returns what a start with the configuration at path would read from a key file, or nil if it could not.
 func KeyFileOnDisk(path, name string) []byte {
 	record, _ := readRecord(path) // a damaged one stands in for nothing
-	data, err := readKeyFile(record.Look(accepted.Saved).Source(Resolve(path, name)))
+	data, err := readKeyFile(record.Source(accepted.Saved, Resolve(path, name)))
 	if err != nil {
 		return nil
 	}

@@ -78,6 +78,8 @@ type files struct {
 	damaged    []string // files of which a part is unreadable
 	passedOver []string // key files that were tried in vain, once for each try
 
+	caFiles map[string][]byte // the results of caCerts
+
 	damageAdmits bool // the file that is being read may have revocation lists, so a damaged part is a slip
 }
 
@@ -105,7 +107,7 @@ func (f *files) keysAndPublic(t text) ([][]byte, []ed25519.PublicKey) {
 	}
 	if keys, _, err := parseKeys([]byte(t.V)); err == nil && len(keys) == 1 {
 		if data, err := f.read(t.V); err != nil && data == nil {
-			t.At.src, t.At.flag = nil, nil // do not show the key again
+			t.At.secret = true // do not show the key again
 			f.add(t.At, "this is a key, and the name of a file that holds it is needed", "write the key into a file such as gossip.key, then chmod 600 gossip.key")
 			return nil, nil
 		}

@@ -60,7 +60,7 @@ const labelPrefix = "tandem."
 // Lists are separated by commas. Labels are in lower case. The error is of type [Errors].
 func ParseLabels(labels map[string]string) (*Labelled, error) {
 	c := &agentChecker{read: readKeyFile}
-	root := newTable(position{file: "labels"})
+	root := newTable(whole("labels"))
 	known := kindsBelow(reflect.TypeFor[rawLabels](), labelPrefix)
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
 		if !strings.HasPrefix(label, labelPrefix) {

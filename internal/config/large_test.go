@@ -1,13 +1,17 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 	"runtime"
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	"github.com/pelletier/go-toml/v2"
+
+	"github.com/tandem-lb/tandem/internal/test/certtest"
 )
 
 func manyPools(n int) []byte {
@@ -46,32 +50,97 @@ func BenchmarkManyPools(b *testing.B) {
 	}
 }
 
-// The library looks only at files that are not usual, so it must have nothing against any other.
-func TestUsualFilesAreTOML(t *testing.T) {
+func TestTablesAreRefusedAsByTheLibrary(t *testing.T) {
 	lines := []string{
-		"[a]", "[a.b]", "[a.b.c]", "[[a]]", "[[a.b]]", "a = 1", "a = {}", "a.b = 1", "a.b.c = 1", "a = { b.c = 1, b.d = 1 }", "a = [{}]",
-		"b = {}", "b.c = 1", "b.d = 1", "a = { b = {}, b.c = 1 }", "n = 99999999999999999999", "n = 1979-13-45", "n = 1e999",
+		"[a]", "[a.b]", "[a.b.c]", "[[a]]", "[[a.b]]", "a = 1", "a = {}", "a.b = 1", "a.b.c = 1", "a = { b.c = 1, b.d = 1 }",
+		"a = [{}]", "b = {}", "b.c = 1", "b.d = 1", "a = { b = {}, b.c = 1 }",
 	}
-	usual := 0
 	var try func(before []string)
 	try = func(before []string) {
 		text := []byte(strings.Join(before, "\n"))
-		if _, src, errs := readTree("f", text); len(errs) > 0 || !src.usual {
-			return
-		}
-		usual++
-		if err := toml.Unmarshal(text, &map[string]any{}); err != nil {
-			t.Fatalf("%v in\n%s", err, text)
+		_, _, errs := readTree("f", text)
+		if err := toml.Unmarshal(text, &map[string]any{}); (err == nil) != (errs == nil) {
+			t.Fatalf("the library: %v; the tree: %v, in\n%s", err, errs, text)
 		}
 		for _, line := range lines {
-			if len(before) < 4 {
+			if errs == nil && len(before) < 4 {
 				try(append(before, line))
 			}
 		}
 	}
 	try(nil)
-	if _, src, _ := readTree("f", manyPools(2)); !src.usual || usual < 1000 {
-		t.Errorf("%d files were usual; one with pools: %v", usual, src.usual)
+}
+
+func repeated(n int, format string) (text string) {
+	var b strings.Builder
+	for i := range n {
+		fmt.Fprintf(&b, format, i)
+	}
+	return b.String()
+}
+
+const (
+	oneFrontend = "[[frontend]]\nlisten = \":80\"\n"
+	ruleOfHost  = "[[frontend.rule]]\nhost = [\"site%[1]d.example.com\"]\n"
+	poolOfHost  = "[pool.website-%[1]d]\nbackends = [\"127.0.0.1:80\"]\ncheck.http = \"/healthz\"\n"
+)
+
+func TestOneFileHasRoomForAllRulesAndPools(t *testing.T) {
+	text := oneFrontend + repeated(10_000, ruleOfHost+"pool = \"website-%[1]d\"\n") + repeated(10_000, poolOfHost)
+	if _, err := Parse("large.toml", []byte(text), nil); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestTheWorkOfACheckGrowsNoFasterThanTheFile(t *testing.T) {
+	for name, pool := range map[string]string{"misspelt": "websiet", "looping": "website"} {
+		allocations := func(n int) float64 {
+			text := oneFrontend + repeated(n, ruleOfHost+"pool = \""+pool+"-%[1]d\"\n") + repeated(n, poolOfHost)
+			return testing.AllocsPerRun(1, func() { Parse("large.toml", []byte(text), nil) })
+		}
+		if few, many := allocations(100), allocations(400); many > 5*few {
+			t.Errorf("%s: %.0f allocations for 100 pools, and %.0f for 400", name, few, many)
+		}
+	}
+}
+
+func TestAFileThatManyNameIsReadOnce(t *testing.T) {
+	files := map[string]string{"list.txt": "10.0.0.0/8\n", "ca.pem": certtest.PEM(certtest.Issue(nil, "ca", certtest.CA))}
+	text := oneFrontend + repeated(3, ruleOfHost+"pool = \"website-%[1]d\"\nsource_files = [\"list.txt\"]\n") +
+		repeated(3, poolOfHost+"tls.ca_file = \"ca.pem\"\n")
+	reads := 0
+	_, err := Parse("large.toml", []byte(text), func(name string) ([]byte, error) {
+		reads++
+		return []byte(files[name]), nil
+	})
+	if err != nil || reads != len(files) {
+		t.Errorf("%d reads: %v", reads, err)
+	}
+}
+
+func TestWhatIsWrittenDoesNotDependOnTheChecks(t *testing.T) {
+	cfg, err := Parse("reference.toml", []byte(Reference), readTestKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	written, err := (&Bundle{Text: []byte(Reference)}).Written("f")
+	if err != nil || !reflect.DeepEqual(written, cfg.settings) {
+		t.Errorf("%v: %s", err, cmp.Diff(cfg.settings, written))
+	}
+}
+
+func TestAFileWithVeryManyErrorsGetsAShortAnswer(t *testing.T) {
+	for text, want := range map[string]string{
+		repeated(5000, "key%d = 1\n"):                               "only the first 1000",
+		repeated(5000, "[[frontend]] # %d\n"):                       "more than the 256",
+		strings.Repeat("a.", 5000) + "a = 1":                        "more than 16 parts",
+		"a = {" + repeated(5000, `token = "hunter%d", `) + "b = 1}": "is given twice",
+	} {
+		_, err := Parse("large.toml", []byte(text), nil)
+		errs, _ := errors.AsType[Errors](err)
+		if said := errs.Error(); len(errs) > maxErrors || !strings.Contains(said, want) || strings.Contains(said, "hunter") {
+			t.Errorf("%.20q: %d errors, want %q: %.200s", text, len(errs), want, said)
+		}
 	}
 }
 

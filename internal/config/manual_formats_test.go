@@ -102,7 +102,7 @@ tandem.toml \- configuration of a Tandem load balancer
 The file is in TOML.
 A small one needs only a [[vip]], a [[frontend]] and a [pool.NAME].
 .B tandem check
-reports all errors of a file, and
+reports the errors of a file, and
 .B tandem reload
 applies a change of any key, unless its entry says that it needs a restart.
 .PP

@@ -33,7 +33,8 @@ func (b *Bundle) WithDraftCertificates(home string) (_ *Bundle, leftOut []string
 	if err != nil {
 		return nil, nil, err
 	}
-	saved, draft := readerFor(record.Look(accepted.Saved), home).read, readerFor(record.Look(accepted.Draft), home).read
+	reading := record.Look(accepted.Saved)
+	saved, draft := readerFor(reading, home).read, readerFor(reading.As(accepted.Draft), home).read
 	next, _, err := b.withCertificates(home, func(old chainFile, clients certchain.Clients) map[string]File {
 		if parts := old.renewal(clients, draft); parts != nil {
 			return parts

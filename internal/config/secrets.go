@@ -2,6 +2,7 @@ package config
 
 import (
 	"slices"
+	"sort"
 	"strings"
 	"sync"
 	"unicode/utf8"
@@ -73,9 +74,7 @@ func secretSpans(key, value string, first bool) (spans [][2]int) {
 
 // isNamedKey allows for a typing error.
 func isNamedKey(key string) bool {
-	return slices.ContainsFunc(namedKeys, func(k string) bool {
-		return key == k || max(len(key)-len(k), len(k)-len(key)) <= 1 && editDistance(key, k) == 1
-	})
+	return slices.ContainsFunc(namedKeys, func(k string) bool { return editDistance(key, k, 2) <= 1 })
 }
 
 // secret is a part of a text that may be secret.
@@ -159,6 +158,9 @@ func (s *source) secretsAt(line int) []secret {
 func (s *source) masked(line, from, to int) string {
 	var b strings.Builder
 	for _, x := range s.secretsAt(line) {
+		if x.from >= to {
+			break
+		}
 		if begin, end := max(x.from, from), min(x.to, to); begin < end {
 			b.Write(s.data[from:begin])
 			b.WriteString(strings.Repeat("*", utf8.RuneCount(s.data[begin:end])))
@@ -169,11 +171,20 @@ func (s *source) masked(line, from, to int) string {
 	return b.String()
 }
 
+// maxSecretsOfLine is the most that are looked for in a message, since a long line may have many messages, too.
+const maxSecretsOfLine = 64
+
 // hideSecrets removes the secrets of a line from a message about it. The message may quote them in pieces, or with
 // other escapes.
-func (s *source) hideSecrets(line int, msg string) string {
+func (s *source) hideSecrets(at position, msg string) string {
+	secrets := s.secretsAt(int(at.line))
+	if len(secrets) > maxSecretsOfLine { // all quotations go, so only the nearest secrets can be left
+		msg = quotation().ReplaceAllString(msg, `"`+hidden+`"`)
+		next := sort.Search(len(secrets), func(i int) bool { return secrets[i].to >= int(at.offset) })
+		secrets = secrets[next:min(len(secrets), next+maxSecretsOfLine)]
+	}
 	words := map[string]bool{}
-	for _, x := range s.secretsAt(line) {
+	for _, x := range secrets {
 		name, text := string(s.data[x.value:x.from]), string(s.data[x.from:x.to])
 		if name != "" {
 			msg = strings.ReplaceAll(msg, name+text, name+hidden)

@@ -29,7 +29,6 @@ const (
 type site struct {
 	name string // of the file, without folder and ending
 	file string // as the main file writes it
-	src  *source
 	sum  []byte // of its tables and values
 
 	rules, filters      *node // lists; nil if it has none
@@ -143,7 +142,7 @@ func (in *includer) site(t text, file string) *site {
 		return nil
 	case known:
 		return s
-	case len(in.byName) > maxSites || in.bytes > maxSiteBytes:
+	case len(in.byName) > maxSites || in.bytes > maxSiteBytes || in.isFull():
 		return nil // it has been reported
 	}
 	s = in.readSite(t, name, file)
@@ -182,9 +181,9 @@ func (in *includer) readSite(t text, name, file string) *site {
 	src.site = name
 	sum := sha256.New()
 	root.writeTo(sum)
-	s := &site{name: name, file: file, src: src, sum: sum.Sum(nil)}
+	s := &site{name: name, file: file, sum: sum.Sum(nil)}
 	if len(root.order) == 0 {
-		in.warn(position{file: shown}, "this site file has no settings", "")
+		in.warn(whole(shown), "this site file has no settings", "")
 	}
 	in.split(s, root)
 	return s

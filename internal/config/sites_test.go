@@ -139,7 +139,7 @@ func TestWhatIsWrongWithASiteIsToldAtItsPlace(t *testing.T) {
 		{"", filter, b, []string{"sites/a.toml:1: no rule of this site names a host"}},
 		{"", a + filter + "deny_files = [\"no.txt\"]\n", b, []string{"sites/a.toml:6:", "directory of the main file"}},
 		{"", a + "[pool]\nx = {}\nx.retries = 1\n", b, []string{"sites/a.toml:6: not TOML"}},
-		{"", strings.Repeat("#", maxFile+1), b, []string{"sites/a.toml:1: larger than"}},
+		{"", strings.Repeat("#", MaxFile+1), b, []string{"sites/a.toml:1: larger than"}},
 		{"", "# nothing\n", b, []string{"sites/a.toml: this site file has no settings"}},
 
 		{a, a, b, []string{"sites/a.toml:2: the rule in tandem.toml:5 takes all requests"}},
@@ -184,7 +184,7 @@ func TestWhatIncludeCannotFindIsTold(t *testing.T) {
 func TestTheSizeOfAllSitesIsLimited(t *testing.T) {
 	f := folder{"main": including}
 	for i := range 20 {
-		f[fmt.Sprintf("sites/%02d.toml", i)] = strings.Repeat("#", maxFile)
+		f[fmt.Sprintf("sites/%02d.toml", i)] = strings.Repeat("#", 1<<20)
 	}
 	hasAll(t, findings(f.write(t)), "tandem.toml:4:", "sites/16.toml is beyond that")
 }

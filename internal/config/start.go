@@ -31,7 +31,7 @@ func LoadForStart(path string, view accepted.View, o Overrides) (*Config, error)
 	if refusal == nil && !cfg.HasFallback {
 		return cfg, nil
 	}
-	fallback, err := read(record.Look(accepted.Only))
+	fallback, err := read(reading.As(accepted.Only))
 	if err != nil || fallback.isOfAnotherSite(path) {
 		if cfg != nil {
 			cfg.HasFallback = false

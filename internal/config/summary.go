@@ -54,6 +54,8 @@ type listener struct {
 func (c *Config) Summary() *Summary {
 	s := &Summary{Node: c.Node, Settings: c.settings, Contents: contentsOf(c), Tables: tablesOf(c), Chains: append(chainSetsOf(c), clientAuthoritiesOf(c)...), Expiries: c.expiries}
 	s.NetworkFiles, s.Includes = c.networkFiles, c.includes
+	const presencesPerPool = 3
+	s.Pools, s.Contents = slices.Grow(s.Pools, len(c.Pools)), slices.Grow(s.Contents, presencesPerPool*len(c.Pools))
 	for _, p := range c.Pools {
 		s.Pools = append(s.Pools, outlineOf(&p))
 		if p.CloseOnDown {
@@ -116,11 +118,14 @@ func (s *Summary) rename(frontend int, table string) {
 	s.Listeners[frontend].Table = table
 }
 
+// Written is what the text of a configuration sets.
+type Written []setting
+
 // Facts lists what the file says for all nodes, in parts that people change one by one: tables, keys, and the items of lists.
 // No value is empty.
-func (c *Config) Facts() map[string]string {
-	facts := make(map[string]string, len(c.settings))
-	for _, s := range c.settings {
+func (w Written) Facts() map[string]string {
+	facts := make(map[string]string, len(w))
+	for _, s := range w {
 		items, isList := strings.CutPrefix(s.Value, "[")
 		item, err := strconv.QuotedPrefix(items)
 		if !isList || err != nil {
@@ -136,13 +141,15 @@ func (c *Config) Facts() map[string]string {
 
 // tablesOf returns digests of the checked settings.
 func tablesOf(c *Config) []content {
-	pools := slices.Clone(c.Pools)
-	for i := range pools {
-		pools[i].Listing = settings.Listing{} // it follows from the backends, and is no part of the protocol's digest
-		pools[i].Members.Relays = nil         // likewise, from the frontends
-	}
+	var p Pool
+	pools := digestOf("pool", len(c.Pools), func(i int) any {
+		p = c.Pools[i]
+		p.Listing = settings.Listing{} // it follows from the backends, and is no part of the protocol's digest
+		p.Members.Relays = nil         // likewise, from the frontends
+		return &p
+	})
 	all := []content{
-		digest("cluster", c.Cluster), digest("vip", c.VIPs...), digest("frontend", c.Frontends...), digest("pool", pools...),
+		digest("cluster", c.Cluster), digest("vip", c.VIPs...), digest("frontend", c.Frontends...), pools,
 		digest("track", c.Tracks...), digest("bgp", c.BGP), digest("consul", c.Consul), digest("hook", c.Hooks...),
 		digest("template", c.Templates...), digest[any]("access_log", c.AccessLog, c.Syslog), digest("acme", c.ACME),
 		digest("labels", c.Labels), digest("tracing", c.Tracing), digest("control", c.Control), digest("proxy", c.Proxy),
@@ -156,10 +163,15 @@ func tablesOf(c *Config) []content {
 
 // digest identifies some tables, whatever their order.
 func digest[T any](key string, tables ...T) content {
-	sums := make([][]byte, len(tables))
-	for i := range tables {
-		h := sha256.New()
-		_ = json.NewEncoder(h).Encode(&tables[i]) // settings always have JSON, in which the processes get them
+	return digestOf(key, len(tables), func(i int) any { return &tables[i] })
+}
+
+func digestOf(key string, tables int, table func(int) any) content {
+	sums, h := make([][]byte, tables), sha256.New()
+	encoder := json.NewEncoder(h)
+	for i := range sums {
+		h.Reset()
+		_ = encoder.Encode(table(i)) // settings always have JSON, in which the processes get them
 		sums[i] = h.Sum(nil)
 	}
 	slices.SortFunc(sums, bytes.Compare)

@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"slices"
 	"sort"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
-	"github.com/pelletier/go-toml/v2"
 	"github.com/pelletier/go-toml/v2/unstable"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 	"github.com/tandem-lb/tandem/internal/sys/textfile"
@@ -59,16 +57,14 @@ func (n *node) put(name string, child *node) {
 type builder struct {
 	src    *source
 	broken map[int]bool // lines whose value was removed
-	errs   Errors
 	parser unstable.Parser
-
-	unusual bool // the file has something that the parser takes, but TOML may forbid
+	report
 }
 
 // build reads the source. A syntax error ends it.
 func (b *builder) build() (*node, error) {
 	b.parser.Reset(b.src.data)
-	root := newTable(position{file: b.src.file})
+	root := newTable(whole(b.src.file))
 	table := root
 	for b.parser.NextExpression() {
 		e := b.parser.Expression()
@@ -93,11 +89,15 @@ func (b *builder) place(r unstable.Range) position {
 func (b *builder) walk(from *node, e *unstable.Node) (*node, string, position) {
 	table, keys, dotted := from, e.Key(), e.Kind == unstable.KeyValue
 	keys.Next()
-	for {
+	for parts := 1; ; parts++ {
 		part := keys.Node()
 		name, at := string(part.Data), b.place(part.Raw)
 		if !keys.Next() {
 			return table, name, at
+		}
+		if parts == maxKeyParts {
+			b.add(at, fmt.Sprintf("this key has more than %d parts", maxKeyParts), "")
+			return nil, name, at
 		}
 		child, ok := table.fields[name]
 		if !ok {
@@ -105,7 +105,9 @@ func (b *builder) walk(from *node, e *unstable.Node) (*node, string, position) {
 			child.dotted = dotted
 			table.put(name, child)
 		}
-		b.unusual = b.unusual || child.inline || dotted && !child.dotted
+		if isOpen := child.kind == kindTable || child.headers; child.inline || dotted && isOpen && !child.dotted {
+			b.reopened(name, at, child)
+		}
 		if child.kind == kindList && child.headers && len(child.items) > 0 {
 			child = child.items[len(child.items)-1]
 		}
@@ -125,7 +127,13 @@ func (b *builder) conflict(name string, at position, earlier *node) {
 	if earlier.kind == kindTable {
 		remedy += ": put all of its keys there"
 	}
-	b.errs = append(b.errs, at.error(fmt.Sprintf("%q is given twice", name), remedy))
+	b.add(at, fmt.Sprintf("%q is given twice", name), remedy)
+}
+
+// reopened reports a table that gets more keys in another way than it was begun: by braces, dotted keys or a header.
+func (b *builder) reopened(name string, at position, earlier *node) {
+	b.add(at, fmt.Sprintf("not TOML: the table %q cannot be continued in this way", name),
+		fmt.Sprintf("it is already on line %d: put all of its keys there", earlier.key.line))
 }
 
 // openTable handles [header]. After a conflict, the keys that follow go into a table that is ignored.
@@ -142,8 +150,9 @@ func (b *builder) openTable(root *node, e *unstable.Node) *node {
 	case table.kind != kindTable || table.header:
 		b.conflict(name, at, table)
 		return newTable(at)
+	case table.dotted:
+		b.reopened(name, at, table)
 	}
-	b.unusual = b.unusual || table.dotted
 	table.header, table.key, table.at = true, at, at
 	return table
 }
@@ -195,11 +204,10 @@ func (b *builder) value(v *unstable.Node, key position) *node {
 		n.kind = kindText
 	case unstable.Integer:
 		n.kind = kindNumber
-		b.unusual = b.unusual || !isPlainNumber(n.text)
 	case unstable.Bool:
 		n.kind = kindBool
 	case unstable.Float:
-		n.kind, b.unusual = kindFloat, true
+		n.kind = kindFloat
 	case unstable.Array:
 		n.kind = kindList
 		for items := v.Children(); items.Next(); {
@@ -212,28 +220,24 @@ func (b *builder) value(v *unstable.Node, key position) *node {
 			b.keyValue(n, items.Node())
 		}
 	default:
-		n.kind, b.unusual = kindDate, true
+		n.kind = kindDate
 	}
 	return n
 }
 
-// isPlainNumber reports whether a number is written as Go would write it.
-func isPlainNumber(text string) bool {
-	n, err := strconv.ParseInt(text, 10, 64)
-	return err == nil && strconv.FormatInt(n, 10) == text
-}
-
 const (
-	maxFile         = 1 << 20 // bytes; far more than any configuration needs
-	maxSyntaxErrors = 20      // after that many, the file is probably not TOML
+	// MaxFile limits a file, in bytes. It has room for 10,000 pools, each with a rule and a filter.
+	MaxFile         = 8 << 20
+	maxKeyParts     = 16 // no key of the schema has half as many
+	maxSyntaxErrors = 20 // after that many, the file is probably not TOML
 )
 
 // readTree parses a file into a tree. After a syntax error on a line with a key and a value, the tree contains a broken
 // node there. After any other syntax error the tree is nil. The source is the text that the tree was made from.
 func readTree(file string, data []byte) (root *node, src *source, errs Errors) {
 	src = newSource(file, nil)
-	if len(data) > maxFile {
-		return nil, src, Errors{src.at(0, 0).error(fmt.Sprintf("larger than %d bytes", maxFile), "")}
+	if len(data) > MaxFile {
+		return nil, src, Errors{src.at(0, 0).error(fmt.Sprintf("larger than %d bytes", MaxFile), "")}
 	}
 	data = textfile.Decode(data)
 	if err := textfile.Check(data); err != nil {
@@ -253,7 +257,6 @@ func readTree(file string, data []byte) (root *node, src *source, errs Errors) {
 		b := &builder{src: src, broken: broken}
 		root, err := b.build()
 		if err == nil {
-			src.usual = !b.unusual
 			return root, src, append(errs, b.errs...)
 		}
 		offset := src.offset(err)
@@ -263,7 +266,7 @@ func readTree(file string, data []byte) (root *node, src *source, errs Errors) {
 		}
 		errs = append(errs, syntaxError(src, offset, err))
 		doc, ok := blankValue(src, line)
-		if !ok || len(errs) == maxSyntaxErrors {
+		if !ok || len(errs) == maxSyntaxErrors || len(errs)*len(data) > MaxFile { // each error costs another reading
 			return nil, src, errs
 		}
 		broken[line] = true
@@ -412,40 +415,29 @@ func reword(parserMsg string) (msg, remedy string) {
 	return "not TOML: " + parserMsg, ""
 }
 
-// validate adds errors that single expressions do not show, such as a table extended where TOML forbids it. It skips
-// lines that already have an error. A usual file has no such errors, and is spared the search, whose time grows with the
-// square of its tables.
-func (r *report) validate(src *source) {
-	if src.usual && len(r.errs) == 0 {
-		return
-	}
-	var derr *toml.DecodeError
-	if err := toml.Unmarshal(src.data, &map[string]any{}); !errors.As(err, &derr) {
-		return
-	}
-	line, col := derr.Position()
-	for _, e := range r.errs {
-		if e.File == src.file && e.Line == line {
-			return
-		}
-	}
-	from, _ := src.span(line)
-	r.add(src.at(from+col-1, 1), "not TOML: "+strings.TrimPrefix(derr.Error(), "toml: "), "")
+// position is a position in a file or on the command line. Columns are counted and lines copied only for errors, since a
+// line may contain ten thousand values. It is small, since each key of each table has one.
+type position struct {
+	src    *source
+	line   int32 // counted from 1; 0 for flags and whole files
+	offset int32 // in src
+	length int32 // in bytes
+	secret bool  // errors must not show the text
 }
 
-// position is a position in a file or on the command line. Columns are counted and lines copied only for errors, since a
-// line may contain ten thousand values.
-type position struct {
-	file   string // or the flag
-	line   int32  // counted from 1; 0 for flags
-	offset int32  // in src
-	length int32  // in bytes
-	src    *source
-	flag   *flagText // the typed text; nil for files
+// whole returns the place of a file or a flag as a whole.
+func whole(file string) position { return position{src: &source{file: file}} }
+
+// file returns the name of the file, or the flag.
+func (p position) file() string {
+	if p.src == nil {
+		return ""
+	}
+	return p.src.file
 }
 
 // String returns the file and the line.
-func (p position) String() string { return fmt.Sprintf("%s:%d", p.file, p.line) }
+func (p position) String() string { return fmt.Sprintf("%s:%d", p.file(), p.line) }
 
 // site returns the name of the site whose file has the place, or "".
 func (p position) site() string {
@@ -463,29 +455,36 @@ type flagText struct {
 
 // error returns an Error that points at the place.
 func (p position) error(msg, remedy string) *Error {
-	e := &Error{File: p.file, Line: int(p.line), Msg: msg, Remedy: remedy}
+	e := &Error{File: p.file(), Line: int(p.line), Msg: msg, Remedy: remedy}
 	switch {
-	case p.src != nil:
+	case p.src == nil || p.secret:
+	case p.line > 0:
 		from, _ := p.src.span(e.Line)
 		data, start := p.src.data, int(p.offset)
-		e.Col = utf8.RuneCount(data[from:start]) + 1
-		e.Width = max(1, min(utf8.RuneCount(data[start:start+int(p.length)]), maxShown))
+		e.Col = columns(data[from:start]) + 1
+		e.Width = max(1, min(columns(data[start:start+int(p.length)]), maxShown))
 		e.Source = p.src.shown.text(e.Line)
-		e.Msg, e.Remedy = p.src.shown.hideSecrets(e.Line, msg), p.src.shown.hideSecrets(e.Line, remedy)
-	case p.flag != nil:
-		e.Col, e.Width, e.Source = p.flag.col, p.flag.width, p.flag.text
+		e.Msg, e.Remedy = p.src.shown.hideSecrets(p, msg), p.src.shown.hideSecrets(p, remedy)
+	case p.src.flag != nil:
+		e.Col, e.Width, e.Source = p.src.flag.col, p.src.flag.width, p.src.flag.text
 	}
 	return e
+}
+
+// columns counts the characters of a part of a line. Far beyond what errors show, it takes each byte for one.
+func columns(part []byte) int {
+	counted := min(len(part), utf8.UTFMax*maxShown)
+	return utf8.RuneCount(part[:counted]) + len(part) - counted
 }
 
 // source is a file's text, split into lines once.
 type source struct {
 	file   string
 	data   []byte
-	starts []int   // offset of each line's first byte
-	shown  *source // the user's text, if this one was repaired
-	usual  bool    // see builder.unusual
-	site   string  // the name of the site, if it is a site file
+	starts []int     // offset of each line's first byte
+	shown  *source   // the user's text, if this one was repaired
+	site   string    // the name of the site, if it is a site file
+	flag   *flagText // the typed text; nil for files
 
 	secrets map[int][]secret // by line; nil until an error needs them
 }
@@ -522,7 +521,7 @@ func (s *source) at(offset, length int) position {
 	_, to := s.span(line)
 	start := min(offset, to)
 	end := max(start, min(offset+length, to))
-	return position{file: s.file, line: int32(line), offset: int32(start), length: int32(end - start), src: s}
+	return position{line: int32(line), offset: int32(start), length: int32(end - start), src: s}
 }
 
 // text returns a line that is safe for a terminal, without its secrets.

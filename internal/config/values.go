@@ -336,7 +336,7 @@ func listedBefore(first, at position) string {
 	switch {
 	case first.line == 0:
 		return "give it once"
-	case first.file != at.file:
+	case first.file() != at.file():
 		return "it is already in " + first.String()
 	}
 	return fmt.Sprintf("it is already on line %d", first.line)

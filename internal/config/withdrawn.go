@@ -31,7 +31,7 @@ func (b *Bundle) WithoutWithdrawn(present *Bundle, home string) (_ *Bundle, kept
 	}
 	next := b.clone()
 	keep := func(oldKey, presentKey string) {
-		name, f := old.fileOf(oldKey), present.Files[now.fileOf(presentKey)]
+		name, f := old.settings.fileOf(oldKey), present.Files[now.settings.fileOf(presentKey)]
 		if !bytes.Equal(next.Files[name].Data, f.Data) {
 			next.Files[name], kept = f, append(kept, name)
 		}
@@ -51,7 +51,7 @@ func (b *Bundle) WithoutWithdrawn(present *Bundle, home string) (_ *Bundle, kept
 		switch was := counterpart.file("").PEM; {
 		case was == nil:
 			if old.listensAt(set.Listen) && certchain.Unrevoked(is, nil) > 0 {
-				readmitted = append(readmitted, "the clients whose certificates "+now.fileOf(set.Key)+" revokes")
+				readmitted = append(readmitted, "the clients whose certificates "+now.settings.fileOf(set.Key)+" revokes")
 			}
 		case admitsOthers(was, is) || !admitsOthers(is, was): // a list that was only refreshed stays, too
 			keep(counterpart.Key, set.Key)

@@ -61,6 +61,12 @@ func (c *Client) Status(ctx context.Context) (status.Status, error) {
 	return s, c.get(ctx, "/v1/status", &s)
 }
 
+// BriefStatus returns [status.Status.Brief]. An older balancer sends the whole status.
+func (c *Client) BriefStatus(ctx context.Context) (status.Status, error) {
+	var s status.Status
+	return s, c.get(ctx, "/v1/status?brief=true", &s)
+}
+
 // Members returns the cluster's members as the balancer node sees them. An empty node means the balancer that answers.
 func (c *Client) Members(ctx context.Context, node string) ([]status.Member, error) {
 	var m []status.Member
@@ -133,6 +139,7 @@ func (c *Client) callWith(ctx context.Context, method, path string, send io.Read
 	if err != nil {
 		return err
 	}
+	req.Header.Set("Accept", "application/json")
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return c.explain(err)

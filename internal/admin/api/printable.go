@@ -12,6 +12,12 @@ import (
 func Printable(doc []byte, lineFeed string) []byte {
 	out := bytes.NewBuffer(make([]byte, 0, len(doc)))
 	for len(doc) > 0 {
+		plain := 0
+		for plain < len(doc)-1 && doc[plain] < '\x7f' && doc[plain] != '\\' { // as nearly all of a document is
+			plain++
+		}
+		out.Write(doc[:plain])
+		doc = doc[plain:]
 		r, size, escaped := nextRune(doc)
 		switch {
 		case escaped && r == '\n':

@@ -24,7 +24,7 @@ func (c *Client) Cluster(ctx context.Context) (status.Cluster, error) {
 
 func (s *Server) clusterRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v1/cluster", func(w http.ResponseWriter, r *http.Request) {
-		reply(w, http.StatusOK, s.clusterTop(r))
+		replyLarge(w, r, s.clusterTop(r))
 	})
 }
 

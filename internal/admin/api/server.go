@@ -107,8 +107,12 @@ func (s *Server) routes(serving context.Context) http.Handler {
 	mux.HandleFunc("GET /v1/template-data", func(w http.ResponseWriter, r *http.Request) {
 		replyTo(w, r, s.TemplateData)
 	})
-	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
-		reply(w, http.StatusOK, s.Status())
+	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, r *http.Request) {
+		st := s.Status()
+		if r.URL.Query().Get("brief") == "true" {
+			st = st.Brief()
+		}
+		replyLarge(w, r, st)
 	})
 	mux.HandleFunc("GET /v1/members", func(w http.ResponseWriter, r *http.Request) {
 		node := r.URL.Query().Get("node")
@@ -184,6 +188,17 @@ func reply(w http.ResponseWriter, status int, v any) {
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")
 	enc.Encode(v) // an error means that the client went away
+}
+
+// replyLarge is reply for an answer that may have megabytes. A program that asks for JSON gets it without indentation,
+// which would double its size.
+func replyLarge(w http.ResponseWriter, r *http.Request, v any) {
+	if r.Header.Get("Accept") != "application/json" {
+		reply(w, http.StatusOK, v)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	json.NewEncoder(w).Encode(v) // an error means that the client went away
 }
 
 // DefaultSocket is the path of a balancer's API socket if none is configured.

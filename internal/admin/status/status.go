@@ -7,7 +7,8 @@
 package status
 
 import (
-	"encoding/json"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"net/netip"
 	"slices"
 	"time"
@@ -298,9 +299,9 @@ type Change struct {
 	Text string `json:"text"` // the whole change, as a line for people
 }
 
-// MarshalJSON leaves out the histograms. They are for this balancer's metrics, and too long for people and for other
+// MarshalJSONTo leaves out the histograms. They are for this balancer's metrics, and too long for people and for other
 // balancers.
-func (s Status) MarshalJSON() ([]byte, error) {
+func (s Status) MarshalJSONTo(enc *jsontext.Encoder) error {
 	type plain Status
 	s.Frontends, s.Pools = slices.Clone(s.Frontends), slices.Clone(s.Pools)
 	for i := range s.Frontends {
@@ -317,7 +318,21 @@ func (s Status) MarshalJSON() ([]byte, error) {
 			pool.Backends[j].Latency = Histogram{}
 		}
 	}
-	return json.Marshal(plain(s))
+	return json.MarshalEncode(enc, (*plain)(&s))
+}
+
+// Brief returns the status without what grows with the number of sites: the rules, and the pools in which all backends
+// are up and serve alike.
+func (s Status) Brief() Status {
+	s.Frontends = slices.Clone(s.Frontends)
+	for i := range s.Frontends {
+		s.Frontends[i].Rules = nil
+	}
+	s.Pools = slices.DeleteFunc(slices.Clone(s.Pools), func(p Pool) bool {
+		allUp := len(p.Backends) > 0 && p.Up() == len(p.Backends)
+		return allUp && p.Present == "" && !p.InMaintenance
+	})
+	return s
 }
 
 // Neighbour is a router that learns the VIPs, and the BGP session with it.

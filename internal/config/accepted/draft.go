@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"syscall"
 
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
@@ -64,15 +66,35 @@ func (r *Record) UpdateDraft(isStored func(path string, data []byte) bool) (kept
 	if r.Sum == "" {
 		return nil, nil
 	}
+	stamps := map[string]stamp{}
+	var behind []string
 	for _, path := range slices.Sorted(maps.Keys(r.Copies)) {
-		c := r.Copies[path]
-		if c.state(r.stamp(path)) == Behind && r.Manages(path) {
-			// A file that cannot be replaced, such as a mount point in a container, stays Behind.
-			if keeps, _ := r.replace(path, isStored); keeps {
-				kept = append(kept, path)
-			}
+		if stamps[path] = r.stamp(path); r.Copies[path].state(stamps[path]) == Behind && r.Manages(path) {
+			behind = append(behind, path)
 		}
-		switch file := r.stamp(path); {
+	}
+	var mu sync.Mutex // protects isStored, kept and stamps
+	isStoredInTurn := func(path string, data []byte) bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return isStored(path, data)
+	}
+	err = changeAll(behind, func(path string) error {
+		// A file that cannot be replaced, such as a mount point in a container, stays Behind.
+		keeps, _ := r.replace(path, isStoredInTurn)
+		file := r.stamp(path)
+		mu.Lock()
+		defer mu.Unlock()
+		if stamps[path] = file; keeps {
+			kept = append(kept, path)
+		}
+		return nil
+	})
+	if slices.Sort(kept); err != nil {
+		return kept, err
+	}
+	for path, file := range stamps {
+		switch c := r.Copies[path]; {
 		case c.state(file) != Clean:
 		case c.Digest == "":
 			delete(r.Copies, path)
@@ -94,7 +116,7 @@ func (r *Record) replace(path string, isStored func(path string, data []byte) bo
 			return false, err
 		}
 	}
-	old, err := os.Open(path)
+	old, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe would wait for its writer
 	if errors.Is(err, fs.ErrNotExist) && c.Digest != "" {
 		return false, errors.Join(statefile.MakeDir(filepath.Dir(path), 0o755), write(path, f, path))
 	}
@@ -113,14 +135,14 @@ func (r *Record) replace(path string, isStored func(path string, data []byte) bo
 	if info, err := old.Stat(); err == nil && path == r.home {
 		f.Public = isPublic(info) // a version does not say whether its text is secret
 	}
-	commit := func() error { return remove(path) }
+	commit := func() error { return os.Remove(path) }
 	if c.Digest != "" {
 		next, err := prepare(path, f, path)
 		if err != nil {
 			return false, err
 		}
 		defer next.Discard()
-		commit = next.Commit
+		commit = next.Rename
 	}
 	// Writing to the disk takes time, in which somebody may save the file. So this looks again just before the rename.
 	if err := keepOld(); err != nil || c.state(r.stamp(path)) != Behind {
@@ -146,5 +168,5 @@ func keep(as string, data []byte) error {
 			return err
 		}
 	}
-	return write(as, File{Data: data}, as)
+	return errors.Join(write(as, File{Data: data}, as), statefile.SyncDir(filepath.Dir(as)))
 }

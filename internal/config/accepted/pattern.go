@@ -33,7 +33,11 @@ func (p Pattern) Matches(file string) bool {
 		matched, _ := path.Match(pattern, name) // a malformed pattern finds nothing
 		return matched
 	}
-	return ok && fits(p.Name) && !slices.ContainsFunc(p.Except, fits) && !slices.ContainsFunc(leftovers, fits)
+	isLeftover := func(pattern string) bool {
+		literal, _, _ := strings.Cut(strings.TrimPrefix(pattern, "*"), "*")
+		return strings.Contains(name, literal) && fits(pattern) // the first is much quicker
+	}
+	return ok && fits(p.Name) && !slices.ContainsFunc(p.Except, fits) && !slices.ContainsFunc(leftovers, isLeftover)
 }
 
 func (p Pattern) equal(o Pattern) bool {

@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
@@ -167,11 +169,16 @@ func (r *Record) replaceCopies(v Version, copies map[string]Copy, entry func(pat
 	if err := cmp.Or(statefile.MakeDir(Dir(r.home), 0o711), statefile.MakeDir(r.copiesDir(), 0o711)); err != nil {
 		return err
 	}
+	origins := map[string]string{} // by the path of the copy, which files with the same contents share
 	for path, f := range v.Files {
 		copies[path] = entry(path, Digest(f.Data))
-		if err := write(r.copyPath(copies[path].Digest), f, path); err != nil {
-			return err
+		if to := r.copyPath(copies[path].Digest); origins[to] == "" || !f.Public {
+			origins[to] = path
 		}
+	}
+	store := func(to string) error { return write(to, v.Files[origins[to]], origins[to]) }
+	if err := changeAll(slices.Collect(maps.Keys(origins)), store); err != nil {
+		return err
 	}
 	r.Copies, r.Patterns, r.Sum = copies, v.Patterns, v.Sum
 	return r.save()

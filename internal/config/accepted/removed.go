@@ -1,9 +1,7 @@
 package accepted
 
 import (
-	"errors"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -83,18 +81,6 @@ func (r *Record) lastingAbsences(v Version) map[string]Copy {
 		}
 	}
 	return all
-}
-
-// remove deletes a file for good.
-func remove(path string) error {
-	if err := os.Remove(path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }
 
 // makeEmptyFolders makes the folders of the patterns that find no file. The other folders come with their files.

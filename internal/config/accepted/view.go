@@ -94,11 +94,23 @@ type Reading struct {
 }
 
 // Look returns the reading for a view.
-func (r *Record) Look(view View) Reading {
-	if r.Sum == "" && view == Only {
-		view = Saved
+func (r *Record) Look(view View) Reading { return r.reading(r.Entries()).As(view) }
+
+// Source is [Reading.Source] for a view. It looks at no other file.
+func (r *Record) Source(view View, path string) string {
+	return r.reading([]Entry{r.entry(path)}).As(view).Source(path)
+}
+
+func (r *Record) reading(entries []Entry) Reading {
+	return Reading{Entries: entries, whole: r.Sum != "", patterns: r.Patterns}
+}
+
+// As returns the reading of the same moment for another view.
+func (r Reading) As(view View) Reading {
+	if r.view = view; !r.whole && view == Only {
+		r.view = Saved
 	}
-	return Reading{Entries: r.Entries(), view: view, whole: r.Sum != "", patterns: r.Patterns}
+	return r
 }
 
 // Without returns the reading with more edits set aside. refused has the reason for each of their paths.

@@ -2,8 +2,12 @@ package accepted
 
 import (
 	"bytes"
+	"cmp"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"slices"
+	"sync"
 
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
@@ -20,6 +24,7 @@ func readFile(path string) (File, error) {
 }
 
 // write gives a file these contents, unless it has them and is as private as they are. See [prepare] for like.
+// The caller syncs the directory.
 func write(path string, f File, like string) error {
 	if old, err := readFile(path); err == nil && bytes.Equal(old.Data, f.Data) && (f.Public || !old.Public) {
 		return nil
@@ -30,7 +35,40 @@ func write(path string, f File, like string) error {
 	}
 	defer wrote()
 	defer next.Discard()
-	return next.Commit()
+	return next.Rename()
+}
+
+// filesPerWriter is the number of files that justifies another goroutine, of at most maxWriters.
+const filesPerWriter, maxWriters = 16, 16
+
+// changeAll calls change for each path, and then syncs their directories. Each file waits for the disk, so many of them
+// are changed side by side, and share the waits.
+func changeAll(paths []string, change func(path string) error) error {
+	shares := slices.Collect(slices.Chunk(paths, max(filesPerWriter, len(paths)/maxWriters+1)))
+	errs := make([]error, len(shares))
+	var writers sync.WaitGroup
+	for i, share := range shares {
+		work := func() {
+			for _, path := range share {
+				if errs[i] = change(path); errs[i] != nil {
+					return
+				}
+			}
+		}
+		if i == len(shares)-1 {
+			work()
+		} else {
+			writers.Go(work)
+		}
+	}
+	writers.Wait()
+	synced := map[string]bool{}
+	for _, path := range paths {
+		if dir := filepath.Dir(path); !synced[dir] && exists(dir) {
+			synced[dir], errs = true, append(errs, statefile.SyncDir(dir))
+		}
+	}
+	return cmp.Or(errs...)
 }
 
 // prepare writes the next contents of a file beside it. They get the mode and the group of the file at like, if there

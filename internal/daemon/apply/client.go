@@ -51,7 +51,7 @@ func Connect(ctx context.Context, socket string, operator rollout.Operator) (*Cl
 		if errors.Is(err, fs.ErrPermission) {
 			return nil, errNotRoot
 		}
-		st, down := api.NewClient(socket).Status(ctx)
+		st, down := api.NewClient(socket).BriefStatus(ctx)
 		switch starting := st.Config.Applied != nil || len(st.Processes) == 0; {
 		case down != nil:
 			return nil, down

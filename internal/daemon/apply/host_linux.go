@@ -50,7 +50,7 @@ func (p *process) Check(bundle []byte) (rollout.Report, error) {
 // check is Check without regard to the gossip keys that this balancer uses.
 func (p *process) check(bundle []byte) (next *outline, r rollout.Report, err error) {
 	now := p.effect.Load()
-	if next, err = outlineOf(bundle, p.path, p.overrides); err != nil {
+	if next, err = p.outline(bundle); err != nil {
 		return nil, r, err
 	}
 	step, retired := p.keyStep(now.outline, next)
@@ -79,13 +79,13 @@ func (p *process) Compare(sum string, bundle []byte) (rollout.Report, error) {
 	if e.sum != sum {
 		old, _, err := p.files(sum)
 		if err == nil {
-			from, err = outlineOf(old, p.path, p.overrides)
+			from, err = p.outline(old)
 		}
 		if err != nil {
 			return rollout.Report{}, err
 		}
 	}
-	to, err := outlineOf(bundle, p.path, p.overrides)
+	to, err := p.outline(bundle)
 	if err != nil {
 		return rollout.Report{}, err
 	}
@@ -94,7 +94,7 @@ func (p *process) Compare(sum string, bundle []byte) (rollout.Report, error) {
 
 func (p *process) Accept(w rollout.Want, failure string) error {
 	if bundle, err := p.Bundle(w.Sum); err == nil {
-		next, _ := outlineOf(bundle, p.path, p.overrides) // without it, all groups count as staying
+		next, _ := p.outline(bundle) // without it, all groups count as staying
 		p.next.Store(next)
 	}
 	return p.store.Accept(w, failure)
@@ -135,7 +135,7 @@ func (p *process) Hurry() { p.keeper.Send(&ipc.Restart{Hurry: true}) }
 func (p *process) status() (status.Status, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, statusLimit)
 	defer cancel()
-	return api.NewClient(p.effect.Load().socket).Status(ctx)
+	return api.NewClient(p.effect.Load().socket).BriefStatus(ctx)
 }
 
 func (p *process) Health() rollout.Health {

@@ -34,11 +34,11 @@ func (k keyFiles) inEncoded(bundle []byte, path string) (_ []byte, sum string, e
 	if err != nil {
 		return nil, "", err
 	}
-	cfg, err := b.Parse(path)
+	written, err := b.Written(path)
 	if err != nil {
 		return nil, "", err
 	}
-	b = k.in(b, cfg.KeyFiles())
+	b = k.in(b, written.KeyFiles())
 	bundle, err = json.Marshal(b)
 	return bundle, b.Sum(), err
 }

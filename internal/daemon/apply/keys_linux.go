@@ -31,7 +31,7 @@ func (p *process) OnlyKeysDiffer(sum string) bool {
 
 func (p *process) CatchUp(bundle, peerBundle []byte, peerUses []string) (_ []byte, restart bool, err error) {
 	own, silent := p.gossipKeys()
-	peer, err := outlineOf(peerBundle, p.path, p.overrides)
+	peer, err := p.outline(peerBundle)
 	if err = cmp.Or(err, silent); err != nil {
 		return nil, false, err
 	}

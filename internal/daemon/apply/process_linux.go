@@ -3,6 +3,7 @@ package apply
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -44,6 +45,7 @@ type process struct {
 	start  atomic.Pointer[ipc.ApplierStart]
 	effect atomic.Pointer[inEffect]
 	next   atomic.Pointer[outline] // the last configuration that this process has accepted
+	parsed atomic.Pointer[parsed]
 
 	// These are set by the first ipc.ApplierStart.
 	store
@@ -67,6 +69,25 @@ type inEffect struct {
 	trust  *tls.Config
 
 	previous string // the sum of the files before these; empty after a start
+}
+
+// parsed is the last bundle that was read. A version is checked, compared, accepted and used, which takes one reading.
+type parsed struct {
+	digest [sha256.Size]byte
+	*outline
+}
+
+// outline returns that of a bundle. The caller must not change it.
+func (p *process) outline(bundle []byte) (*outline, error) {
+	digest := sha256.Sum256(bundle)
+	if last := p.parsed.Load(); last != nil && last.digest == digest {
+		return last.outline, nil
+	}
+	o, err := outlineOf(bundle, p.path, p.overrides)
+	if err == nil {
+		p.parsed.Store(&parsed{digest, o})
+	}
+	return o, err
 }
 
 // Run runs the applier until the keeper ends it.
@@ -177,13 +198,15 @@ func (p *process) use(bundle []byte) error {
 		return err
 	}
 	e := &inEffect{bundle: bundle, sum: b.Sum(), since: time.Now()}
-	if e.outline, err = outlineOf(bundle, p.path, p.overrides); err != nil {
+	if e.outline, err = p.outline(bundle); err != nil {
 		return err
 	}
 	if e.trust, err = e.keys().tls(); err != nil {
 		return err
 	}
 	if was := p.effect.Load(); was != nil {
+		e.outline = new(*e.outline)
+		e.summary = new(*e.summary)
 		e.summary.FindFlaws(was.summary) // so that the way back from a flawed chain is not refused
 		if e.previous = was.sum; was.sum == e.sum {
 			e.previous = was.previous

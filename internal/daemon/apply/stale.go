@@ -67,18 +67,22 @@ func (r Review) staleFolders(b *config.Bundle) error {
 
 // staleText finds from its settings whether a configuration would undo a version that somebody else has made.
 func (r Review) staleText(file string, b *config.Bundle, line rollout.Line, force bool) error {
-	cfg, err := b.Parse(r.Home)
-	if err != nil {
+	if len(line.Versions) < 2 {
 		return nil
 	}
+	var written config.Written
 	// An apply puts each new site into the draft. If one is missing there, that is meant, and no old editor is the
 	// cause.
 	if file == r.Home && len(b.Patterns) > 0 {
-		if whole, err := b.ParseWithSitesOf(r.bundle(line.Head()), r.Home); err == nil {
-			cfg = whole
+		written, _ = b.WithSitesOf(r.bundle(line.Head())).Written(r.Home) // nil if the sites contradict each other
+	}
+	if written == nil {
+		var err error
+		if written, err = b.Written(r.Home); err != nil {
+			return nil
 		}
 	}
-	a := findBase(cfg.Facts(), line.Versions, r.factsReader())
+	a := findBase(written.Facts(), line.Versions, r.factsReader())
 	var undone []string
 	for _, v := range a.lacks {
 		what := fmt.Sprintf("version %d, by %s on %s", v.Number, v.User, v.Node)
@@ -161,7 +165,10 @@ func (r Review) staleDraft(b *config.Bundle) (refusal error) {
 	files := b.At(r.Home).Files
 	for _, e := range (store{r.Home}).record().Entries() {
 		f, named := files[e.Path]
-		if data, err := os.ReadFile(e.Path); e.Base != "" && named && err == nil && bytes.Equal(data, f.Data) {
+		if e.Base == "" || !named {
+			continue
+		}
+		if data, err := os.ReadFile(e.Path); err == nil && bytes.Equal(data, f.Data) {
 			refusal = errors.Join(refusal, fmt.Errorf("%s would undo what a later version has changed in it\n%s",
 				e.Path, howToMerge(e.Path, e.Base, e.Copy)))
 		}
@@ -223,8 +230,8 @@ func (r Review) factsReader() func(rollout.Version) facts {
 		b := r.bundle(v)
 		text := b.TextSum()
 		if byText[text] == nil {
-			if cfg, err := b.Parse(r.Home); err == nil {
-				byText[text] = cfg.Facts()
+			if written, err := b.Written(r.Home); err == nil {
+				byText[text] = written.Facts()
 			}
 		}
 		return byText[text]

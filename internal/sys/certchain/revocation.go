@@ -1,6 +1,7 @@
 package certchain
 
 import (
+	"bytes"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/asn1"
@@ -60,6 +61,9 @@ func ParseCRL(der []byte) (*CRL, error) {
 
 // CutCRLs takes the revocation lists in DER form out of a file, wherever they stand between its other parts.
 func CutCRLs(file []byte) (rest []byte, lists [][]byte) {
+	if bytes.IndexByte(file, asn1.TagOID) < 0 { // all DER has this byte, and no text does
+		return file, nil
+	}
 	for len(file) > 0 {
 		if der := leadingCRL(file); der != nil {
 			lists = append(lists, der)

@@ -47,10 +47,18 @@ func NewDraft(target string, data []byte, setup func(*os.File) error) (Draft, er
 
 // Commit puts the draft in the place of its target, and waits until that is on the disk.
 func (d Draft) Commit() error {
-	if err := os.Rename(d.Path, d.target); err != nil {
+	if err := d.Rename(); err != nil {
 		return err
 	}
-	dir, err := os.Open(filepath.Dir(d.target))
+	return SyncDir(filepath.Dir(d.target))
+}
+
+// Rename is Commit for one of many files in a directory. After the last one, the caller calls [SyncDir].
+func (d Draft) Rename() error { return os.Rename(d.Path, d.target) }
+
+// SyncDir waits until the names in a directory are on the disk.
+func SyncDir(path string) error {
+	dir, err := os.Open(path)
 	if err != nil {
 		return err
 	}

@@ -19,18 +19,15 @@ func MakeDir(dir string, mode fs.FileMode) error {
 	if err := os.Mkdir(dir, mode); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	parent, err := os.Open(filepath.Dir(dir))
-	if err != nil {
-		return err
-	}
-	return errors.Join(os.Chmod(dir, mode), parent.Sync(), parent.Close())
+	return errors.Join(os.Chmod(dir, mode), SyncDir(filepath.Dir(dir)))
 }
 
 // RemoveOthers removes the files of a directory that have none of these names.
 func RemoveOthers(dir string, names []string) error {
 	entries, err := os.ReadDir(dir)
+	names = slices.Sorted(slices.Values(names))
 	for _, e := range entries {
-		if !slices.Contains(names, e.Name()) {
+		if _, stays := slices.BinarySearch(names, e.Name()); !stays {
 			err = errors.Join(err, os.Remove(filepath.Join(dir, e.Name())))
 		}
 	}
