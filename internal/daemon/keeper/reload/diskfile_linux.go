@@ -116,7 +116,7 @@ func (r *Reloader) beginFileCheck() {
 	d := &r.diskFile
 	d.busy = true
 	stamps, running, due := d.stamps, r.inEffect, d.loaded != r.inEffect || time.Now().After(d.until)
-	q := &readRequest{Source: *r.source, For: conversion{Version: r.host.Version, Loops: r.supervisor.Proxies.Settings().Loops, Before: running.Summary}}
+	q := &readRequest{Source: *r.source, For: conversion{Trial: true, Before: running.Summary}}
 	r.host.Go(func(ctx context.Context) {
 		switch changed := slices.ContainsFunc(stamps, fileStamp.outdated); {
 		case changed:

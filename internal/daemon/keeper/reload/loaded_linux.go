@@ -55,18 +55,21 @@ type conversion struct {
 	Before  []byte // summary of the configuration in effect; nil: there is none
 
 	SystemRoots string // as in the Loaded that is in effect; "": they are not compared
+
+	Trial bool // the configuration is only judged, so nothing is encoded for other processes
 }
 
 // convert puts a configuration into the keeper's form.
 func (p *conversion) convert(cfg *config.Config) (made *Loaded, err error) {
-	control, proxy := controlStart(cfg, p.Version, int(cfg.Log.Level)), proxyStart(cfg, p.Loops, int(cfg.Log.Level))
-	control.Programs = p.Reload
-	made = &Loaded{Config: keeperPart(cfg), Hash: control.ConfigHash, Service: serviceOf(cfg, control.Certificates)}
+	made = &Loaded{Config: keeperPart(cfg)}
 	for _, e := range cfg.Ignored[:min(len(cfg.Ignored), maxChangedKeys)] {
 		made.Ignored = append(made.Ignored, status.Edit{Path: e.Path, Accepted: e.Copy, Why: e.Why})
 	}
 	if usesSystemRoots(cfg) {
 		made.SystemRoots = certchain.SystemRootsSum()
+	}
+	if p.Trial && p.Before == nil {
+		return made, nil
 	}
 	now := cfg.Summary()
 	var before config.Summary
@@ -84,6 +87,12 @@ func (p *conversion) convert(cfg *config.Config) (made *Loaded, err error) {
 		made.Refusals, made.Renewed = before.Refusals(now), before.Renewed(now)
 		made.CutLists = before.CutLists(now)
 	}
+	if p.Trial {
+		return made, nil
+	}
+	control, proxy := controlStart(cfg, p.Version, int(cfg.Log.Level)), proxyStart(cfg, p.Loops, int(cfg.Log.Level))
+	control.Programs = p.Reload
+	made.Hash, made.Service = control.ConfigHash, serviceOf(cfg, control.Certificates)
 	flaws := now.FindFlaws(&before)
 	for i, c := range control.Certificates {
 		control.Certificates[i].Flaw = flaws[c.File]
@@ -121,18 +130,18 @@ func (l *Loaded) compare(changes []config.Change) (err error) {
 }
 
 // First converts the configuration of the start, for a proxy with this number of loops. It encodes and decodes the
-// result as for a reload, so that no part of cfg stays in memory.
+// keeper's part as for a reload, so that no part of cfg stays in memory.
 func First(cfg *config.Config, version string, loops int) (made *Loaded, err error) {
 	input := conversion{Version: version, Loops: loops}
 	if made, err = input.convert(cfg); err != nil {
 		return nil, err
 	}
-	b, err := toBytes(made)
+	b, err := toBytes(made.Config)
 	if err != nil {
 		return nil, err
 	}
-	made = new(Loaded)
-	return made, fromBytes(b, made)
+	made.Config = new(config.Config)
+	return made, fromBytes(b, made.Config)
 }
 
 // keeperPart returns a configuration without the parts that only other processes use.

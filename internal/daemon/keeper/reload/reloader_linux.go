@@ -189,7 +189,7 @@ func (r *Reloader) RequestApplied(running []byte, report func(failed string)) (b
 // the loop; next is only valid without an error.
 func (r *Reloader) Try(bundle []byte, done func(ctx context.Context, next *config.Config, err error)) {
 	running := r.inEffect.Config
-	q := &readRequest{Source: *r.source, Bundle: bundle, For: conversion{Version: r.host.Version, Loops: r.supervisor.Proxies.Settings().Loops}}
+	q := &readRequest{Source: *r.source, Bundle: bundle, For: conversion{Trial: true}}
 	r.host.Go(func(ctx context.Context) {
 		next, err := r.read(ctx, q)
 		if err != nil {
@@ -205,7 +205,10 @@ func (r *Reloader) begin(order uint64, dry bool, view accepted.View, running []b
 	r.last++
 	id := r.last
 	r.current = &reload{id: id, command: order, dry: dry, view: view, by: time.Now().Add(readLimit + prepareLimit)}
-	q := &readRequest{Source: *r.source, View: view, For: conversion{r.host.Version, r.supervisor.Proxies.Settings().Loops, id, r.inEffect.Summary, r.inEffect.SystemRoots}, Running: running}
+	q := &readRequest{Source: *r.source, View: view, Running: running, For: conversion{
+		Version: r.host.Version, Loops: r.supervisor.Proxies.Settings().Loops, Reload: id,
+		Before: r.inEffect.Summary, SystemRoots: r.inEffect.SystemRoots,
+	}}
 	paths := append([]string{r.source.File}, r.inEffect.Config.Files...)
 	r.host.Go(func(ctx context.Context) {
 		stamps := stampsOf(paths) // before the files are read, as in a check
