@@ -25,7 +25,7 @@ import (
 )
 
 // maxImport limits a file to import, in bytes.
-const maxImport = 1 << 20
+const maxImport = config.MaxFile / 2 // the result is longer
 
 func newImport() *cobra.Command {
 	var (
@@ -79,7 +79,7 @@ resolved from the file that contains them.`,
 			}
 			o := draft.Options{
 				Node: node, Glob: filepath.Glob, Getenv: os.LookupEnv, Dir: here, Replaceable: program.Replaceable,
-				ReadFile: func(name string) ([]byte, error) { return readBounded(name, netlist.MaxBytes) },
+				ReadFile: readNamed,
 			}
 			r, err := importer.Import(sources, o)
 			if err != nil {
@@ -234,6 +234,14 @@ func checkAccepted(items []report.Item, accepted []string) error {
 			"import again with --accept %s, and add what you need to the result", all))
 	}
 	return errors.Join(errs...)
+}
+
+// readNamed reads a file that an imported one names.
+func readNamed(name string) ([]byte, error) {
+	if info, err := os.Stat(name); err == nil && info.Mode()&os.ModeNamedPipe != 0 { // it would wait for its writer
+		return nil, fmt.Errorf("%s is not a regular file", name)
+	}
+	return readBounded(name, netlist.MaxBytes)
 }
 
 func readBounded(name string, limit int) ([]byte, error) {

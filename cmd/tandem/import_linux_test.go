@@ -4,6 +4,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/test/certtest"
@@ -31,5 +32,15 @@ func TestAnImportWarnsOfAKeyThatCheckRefuses(t *testing.T) {
 		if got := report.String(); err != nil || strings.Contains(got, "will refuse") != warns || !strings.Contains(got, "only TLS 1.3") {
 			t.Errorf("mode %o: %v\n%s", mode, err, got)
 		}
+	}
+}
+
+func TestAnImportDoesNotWaitForANamedPipe(t *testing.T) {
+	pipe := t.TempDir() + "/list"
+	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := readNamed(pipe); err == nil {
+		t.Error("it was read")
 	}
 }

@@ -123,15 +123,10 @@ func (d *Draft) Drop(blk *Block, why string) {
 	if i < 0 {
 		return // already removed, together with the block that it belongs to
 	}
-	for _, x := range slices.Clone(d.Blocks) {
-		if PoolTLSHead(x.Head) == blk.Head {
-			d.removeBackends(x, why)
-		}
-		if PoolTLSHead(blk.Head) == x.Head {
-			d.Drop(x, why)
-		}
+	if strings.HasPrefix(blk.Head, "[pool.") {
+		d.dropPoolParts(blk, why)
+		i = slices.Index(d.Blocks, blk)
 	}
-	i = slices.Index(d.Blocks, blk)
 	from, to := i, i+1
 	for blk.Head == TlsHead && from > 0 && d.Blocks[from].Head != "[[frontend]]" {
 		from--
@@ -149,6 +144,20 @@ func (d *Draft) Drop(blk *Block, why string) {
 		d.Record(x.From, report.Left, phrase.Either(x.Protects(), report.LetsIn, "")+why)
 	}
 	d.Blocks = slices.Delete(d.Blocks, from, to)
+}
+
+// dropPoolParts removes the TLS settings of a pool that is dropped, or the backends of one that loses those settings.
+func (d *Draft) dropPoolParts(blk *Block, why string) {
+	pool, isTLS := strings.CutSuffix(blk.Head, ".tls]")
+	poolHead, tlsHead := pool+"]", PoolTLSHead(blk.Head)
+	for _, x := range slices.Clone(d.Blocks) {
+		if isTLS && x.Head == poolHead {
+			d.removeBackends(x, why)
+		}
+		if x.Head == tlsHead {
+			d.Drop(x, why)
+		}
+	}
 }
 
 // removeBackends removes the backends of a pool. Without the pool's TLS settings, the connections to them would not be

@@ -28,6 +28,7 @@ type literal struct {
 // reader reads the conditions of one section, for one of its binds.
 type reader struct {
 	front     *proxy // the section with the bind
+	section   *proxy // the one that has body, if front is nil; it may be nil, too
 	body      []directive
 	tls       bool            // the bind uses TLS
 	certified tristate        // its clients have shown a certificate
@@ -429,11 +430,12 @@ func (r reader) rewritten(s sample) (d directive, is bool) {
 		touches := header != "" && changesHeader(d.words, header)
 		return touches || slices.Contains(rewrites[s.fetch], d.words[1]) || slices.Contains(rewrites[s.fetch], d.words[2])
 	}
-	ahead := r.index(r.body).changers
-	if i := slices.IndexFunc(ahead, func(d directive) bool { return d.Position == r.at }); i >= 0 {
-		ahead = ahead[:i]
+	own := r.index(r.body)
+	ahead := own.rewriters
+	if n, found := own.rewritersAbove[r.at]; found {
+		ahead = ahead[:n]
 	}
-	for _, list := range [][]directive{r.index(r.before).changers, ahead} {
+	for _, list := range [][]directive{r.index(r.before).rewriters, ahead} {
 		if i := slices.IndexFunc(list, changes); i >= 0 {
 			return list[i], true
 		}

@@ -352,7 +352,7 @@ func (l *limits) denyByFilter(p *proxy, x *ruleList, d directive, cond []string)
 	if p.tcp || x.proxies {
 		return false
 	}
-	s, acls, err := reader{body: p.body, raw: true, patterns: p.patterns}.step(d.Position, ruleAction{}, cond)
+	s, acls, err := reader{section: p, body: p.body, raw: true, patterns: p.patterns}.step(d.Position, ruleAction{}, cond)
 	if err != nil || len(s.cond) != 1 {
 		return false
 	}
@@ -407,7 +407,7 @@ func (p *proxy) sources(cond []string, raw bool) (clients sourceSet, negated boo
 	if len(cond) == 0 {
 		return sourceSet{}, true, nil, true
 	}
-	alternatives, err := reader{body: p.body, raw: raw, patterns: p.patterns}.condition(cond[1:], cond[0] == "unless")
+	alternatives, err := reader{section: p, body: p.body, raw: raw, patterns: p.patterns}.condition(cond[1:], cond[0] == "unless")
 	if err != nil || cond[0] != "if" && cond[0] != "unless" {
 		return sourceSet{}, false, nil, false
 	}
@@ -482,7 +482,7 @@ var counterName = lazyregexp.New(`^(?:sc_|sc0_|src_)(http_req_rate|conn_rate|con
 
 // condition parses a condition with one part.
 func (p *proxy) condition(w []string) (c condition, ok bool) {
-	if _, is := (reader{body: p.body}).rewritten(sample{fetch: "src"}); is || len(w) == 0 {
+	if _, is := (reader{section: p, body: p.body}).rewritten(sample{fetch: "src"}); is || len(w) == 0 {
 		return c, false
 	}
 	if first, negated := strings.CutPrefix(w[0], "!"); negated {

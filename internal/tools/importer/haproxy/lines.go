@@ -308,7 +308,7 @@ func (b *builder) proxyLine(p *proxy, d directive) (became report.Verdict, note 
 		}
 		return report.Changed, "frontend.request_id_header: the id is 32 random hexadecimal digits, and takes the place of the client's; it is not in the log"
 	case "redirect", "http-request", "http-response":
-		if v := "var(" + strings.TrimPrefix(arg(1), "set-var("); strings.HasPrefix(arg(1), "set-var(") && (reader{body: p.body}).resolved(v) != v {
+		if v := "var(" + strings.TrimPrefix(arg(1), "set-var("); strings.HasPrefix(arg(1), "set-var(") && (reader{section: p, body: p.body}).resolved(v) != v {
 			return report.Taken, "conditions with this variable look at " + arg(2)
 		}
 		if refuses(w) {

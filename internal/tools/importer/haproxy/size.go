@@ -1,8 +1,10 @@
 package haproxy
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/tandem-lb/tandem/internal/tools/importer/draft"
 	"github.com/tandem-lb/tandem/internal/tools/importer/report"
@@ -72,7 +74,13 @@ func (b *builder) checkTables() error {
 type bodyIndex struct {
 	acls     map[string][]directive
 	changers []directive // the lines that may change a request
+
+	rewriters      []directive             // the changers without finalActions
+	rewritersAbove map[report.Position]int // how many of those come before each changer
 }
+
+// finalActions are those of http-request that decide on a request, and leave it as it is.
+var finalActions = []string{"allow", "auth", "deny", "redirect", "reject", "return", "silent-drop", "tarpit"}
 
 // bodyKey identifies the lines of a section.
 type bodyKey struct {
@@ -86,10 +94,11 @@ func (r reader) index(body []directive) *bodyIndex {
 		return new(bodyIndex)
 	}
 	key := bodyKey{&body[0], len(body)}
-	if r.front != nil && r.front.indexes[key] != nil {
-		return r.front.indexes[key]
+	owner := cmp.Or(r.front, r.section, new(proxy))
+	if x := owner.indexes[key]; x != nil {
+		return x
 	}
-	x := &bodyIndex{acls: map[string][]directive{}}
+	x := &bodyIndex{acls: map[string][]directive{}, rewritersAbove: map[report.Position]int{}}
 	for _, d := range body {
 		switch w := d.words; w[0] {
 		case "acl":
@@ -98,13 +107,17 @@ func (r reader) index(body []directive) *bodyIndex {
 			}
 		case "http-request", "tcp-request", "reqrep", "reqirep":
 			x.changers = append(x.changers, d)
+			if _, repeated := x.rewritersAbove[d.Position]; !repeated {
+				x.rewritersAbove[d.Position] = len(x.rewriters)
+			}
+			if w[0] != "http-request" || len(w) < 2 || !slices.Contains(finalActions, w[1]) {
+				x.rewriters = append(x.rewriters, d)
+			}
 		}
 	}
-	if r.front != nil {
-		if r.front.indexes == nil {
-			r.front.indexes = map[bodyKey]*bodyIndex{}
-		}
-		r.front.indexes[key] = x
+	if owner.indexes == nil {
+		owner.indexes = map[bodyKey]*bodyIndex{}
 	}
+	owner.indexes[key] = x
 	return x
 }

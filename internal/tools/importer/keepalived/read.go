@@ -19,6 +19,9 @@ type statement struct {
 	words []string
 	body  []*statement
 	block bool
+
+	children map[string]*statement // see child
+	indexed  int                   // the length of body when children was made
 }
 
 // keepalivedWords begin a block that exists only in keepalived.conf.
@@ -189,12 +192,13 @@ func withoutComment(s string) string {
 
 // child returns the last statement with this word, which counts in keepalived; nil if there is none.
 func (s *statement) child(word string) *statement {
-	for _, c := range slices.Backward(s.body) {
-		if c.words[0] == word {
-			return c
+	if s.indexed != len(s.body) { // each of thousands of servers asks its virtual server
+		s.children, s.indexed = map[string]*statement{}, len(s.body)
+		for _, c := range s.body {
+			s.children[c.words[0]] = c
 		}
 	}
-	return nil
+	return s.children[word]
 }
 
 // arg returns a word of a statement; "" if there is none.
