@@ -233,3 +233,16 @@ func TestFailedReplacementsPushNoEarlierVersionOut(t *testing.T) {
 	b.apply(true, "three")
 	b.want("a.cfg=three", "a.cfg.1=two", "a.cfg.2=one")
 }
+
+func TestAPipeIsNeitherSourceNorTarget(t *testing.T) {
+	for _, name := range []string{"a.tmpl", "a.cfg"} {
+		b := newFixture(t)
+		os.Remove(filepath.Join(b.dir, name))
+		if err := syscall.Mkfifo(filepath.Join(b.dir, name), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := b.job.Apply(t.Context(), web("x")); err == nil || !strings.Contains(err.Error(), "not a regular") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

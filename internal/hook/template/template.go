@@ -77,11 +77,16 @@ func (j *Job) Try(ctx context.Context, data Data) error {
 // Apply renders the template with data and updates the target. changed says whether the target's text has changed, even
 // if the reload then failed.
 func (j *Job) Apply(ctx context.Context, data Data) (changed bool, err error) {
+	target := j.realTarget()
+	for _, path := range []string{j.Source, target} {
+		if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() { // opening a pipe would wait for its writer
+			return false, fmt.Errorf("template: %s is not a regular file", path)
+		}
+	}
 	text, err := Text(j.Source, data)
 	if err != nil {
 		return false, err
 	}
-	target := j.realTarget()
 	old, err := os.ReadFile(target)
 	switch {
 	case err == nil && bytes.Equal(old, text):
