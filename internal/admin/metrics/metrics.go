@@ -32,37 +32,22 @@ const (
 	scrapeTimeout = 10 * time.Second // Prometheus' own default
 )
 
-// NewRegistry returns a separate registry that calls read for each scrape. read must be safe for concurrent use.
-func NewRegistry(read func() status.Status) (*prometheus.Registry, error) {
-	r := prometheus.NewPedanticRegistry()
-	if err := r.Register(newCollector(read)); err != nil {
-		return nil, fmt.Errorf("metrics: %w", err)
-	}
-	return r, nil
-}
-
-// Handler answers scrapes, up to four at the same time.
-func Handler(read func() status.Status) (http.Handler, error) {
-	r, err := NewRegistry(read)
-	if err != nil {
-		return nil, err
-	}
-	return serve(r), nil
-}
+// Handler answers scrapes, up to four at the same time. It calls read for each, which must be safe for concurrent use.
+func Handler(read func() status.Status) (http.Handler, error) { return serve(newCollector(read)) }
 
 // HandlerWithHAProxy is like Handler, and also has the metrics of HAProxy's exporter.
 func HandlerWithHAProxy(read func() status.Status) (http.Handler, error) {
-	r := prometheus.NewRegistry()
-	if err := r.Register(haproxyCollector{newCollector(read)}); err != nil {
-		return nil, fmt.Errorf("metrics: %w", err)
-	}
-	return serve(r), nil
+	return serve(haproxyCollector{newCollector(read)})
 }
 
-func serve(r *prometheus.Registry) http.Handler {
+func serve(c prometheus.Collector) (http.Handler, error) {
+	r := prometheus.NewRegistry()
+	if err := r.Register(c); err != nil {
+		return nil, fmt.Errorf("metrics: %w", err)
+	}
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{
 		ErrorHandling: promhttp.HTTPErrorOnError, MaxRequestsInFlight: maxScrapes, Timeout: scrapeTimeout,
-	})
+	}), nil
 }
 
 const (

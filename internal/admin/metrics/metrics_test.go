@@ -87,8 +87,8 @@ func full() status.Status {
 
 func registry(t *testing.T, s status.Status) *prometheus.Registry {
 	t.Helper()
-	r, err := NewRegistry(func() status.Status { return s })
-	if err != nil {
+	r := prometheus.NewPedanticRegistry()
+	if err := r.Register(newCollector(func() status.Status { return s })); err != nil {
 		t.Fatal(err)
 	}
 	return r
