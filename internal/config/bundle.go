@@ -87,8 +87,8 @@ func (b *Bundle) Parse(path string) (*Config, error) {
 	return cfg, err
 }
 
-// Written returns what the bundle's text and sites set. It checks no more than single values and reads no other file, so
-// it is much quicker than [Bundle.Parse].
+// Written returns what the bundle's text and sites set. It checks no more than single values and reads no other file,
+// so it is much quicker than [Bundle.Parse].
 func (b *Bundle) Written(path string) (Written, error) {
 	root, _, errs := readTree(path, b.Text)
 	c := &checker{errs: errs, read: b.read, list: b.list}

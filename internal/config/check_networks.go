@@ -100,7 +100,7 @@ func (c *frontendChecker) addNetworks(table string, names list, to *[]netip.Pref
 	return true
 }
 
-// networkFile returns the networks of a file, which is read once. One with an error is reported where it is named first.
+// networkFile returns the networks of a file, which is read once. An error is reported where it is named first.
 func (c *frontendChecker) networkFile(name text) (_ []netip.Prefix, ok bool) {
 	networks, known := c.networkLists[name.V]
 	if !known {

@@ -84,8 +84,8 @@ func indent(line string, n int) string {
 	return b.String()
 }
 
-// Errors contains up to 1000 errors of a configuration, in the order of the file. It is the only error type that [Load],
-// [Parse], [FromFlags] and [Config.Apply] return, and it is never empty then.
+// Errors contains up to 1000 errors of a configuration, in the order of the file. It is the only error type that
+// [Load], [Parse], [FromFlags] and [Config.Apply] return, and it is never empty then.
 type Errors []*Error
 
 // Error returns all errors, one below the other.

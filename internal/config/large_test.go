@@ -52,8 +52,8 @@ func BenchmarkManyPools(b *testing.B) {
 
 func TestTablesAreRefusedAsByTheLibrary(t *testing.T) {
 	lines := []string{
-		"[a]", "[a.b]", "[a.b.c]", "[[a]]", "[[a.b]]", "a = 1", "a = {}", "a.b = 1", "a.b.c = 1", "a = { b.c = 1, b.d = 1 }",
-		"a = [{}]", "b = {}", "b.c = 1", "b.d = 1", "a = { b = {}, b.c = 1 }",
+		"[a]", "[a.b]", "[a.b.c]", "[[a]]", "[[a.b]]", "a = 1", "a = {}", "a.b = 1", "a.b.c = 1",
+		"a = { b.c = 1, b.d = 1 }", "a = [{}]", "b = {}", "b.c = 1", "b.d = 1", "a = { b = {}, b.c = 1 }",
 	}
 	var try func(before []string)
 	try = func(before []string) {
@@ -105,7 +105,7 @@ func TestTheWorkOfACheckGrowsNoFasterThanTheFile(t *testing.T) {
 }
 
 func TestAFileThatManyNameIsReadOnce(t *testing.T) {
-	files := map[string]string{"list.txt": "10.0.0.0/8\n", "ca.pem": certtest.PEM(certtest.Issue(nil, "ca", certtest.CA))}
+	files := map[string]string{"list.txt": "10.0.0.0/8\n", "ca.pem": certtest.PEM(certtest.Issue(nil, "ca"))}
 	text := oneFrontend + repeated(3, ruleOfHost+"pool = \"website-%[1]d\"\nsource_files = [\"list.txt\"]\n") +
 		repeated(3, poolOfHost+"tls.ca_file = \"ca.pem\"\n")
 	reads := 0
@@ -131,14 +131,17 @@ func TestWhatIsWrittenDoesNotDependOnTheChecks(t *testing.T) {
 
 func TestAFileWithVeryManyErrorsGetsAShortAnswer(t *testing.T) {
 	for text, want := range map[string]string{
-		repeated(5000, "key%d = 1\n"):                               "only the first 1000",
-		repeated(5000, "[[frontend]] # %d\n"):                       "more than the 256",
-		strings.Repeat("a.", 5000) + "a = 1":                        "more than 16 parts",
-		"a = {" + repeated(5000, `token = "hunter%d", `) + "b = 1}": "is given twice",
+		repeated(5000, "key%d = 1\n"):                                     "only the first 1000",
+		repeated(5000, "[[frontend]] # %d\n"):                             "more than the 256",
+		"a = [" + strings.Repeat("1,", maxValues) + "]":                   "more than 500000 keys and items",
+		repeated(2000, "[t%d]\ntoken = \"hunter\"\ntoken = \"hunter\"\n"): "is given twice",
+		strings.Repeat("a.", 5000) + "a = 1":                              "more than 16 parts",
+		"a = {" + repeated(5000, `token = "hunter%d", `) + "b = 1}":       "is given twice",
 	} {
 		_, err := Parse("large.toml", []byte(text), nil)
 		errs, _ := errors.AsType[Errors](err)
-		if said := errs.Error(); len(errs) > maxErrors || !strings.Contains(said, want) || strings.Contains(said, "hunter") {
+		said := errs.Error()
+		if len(errs) > maxErrors || !strings.Contains(said, want) || strings.Contains(said, "hunter") {
 			t.Errorf("%.20q: %d errors, want %q: %.200s", text, len(errs), want, said)
 		}
 	}

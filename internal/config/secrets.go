@@ -141,8 +141,19 @@ func hideValue(key, value string) string {
 // secretsAt returns the secrets that are on a line, or whose key is.
 func (s *source) secretsAt(line int) []secret {
 	if s.secrets == nil {
-		s.secrets = map[int][]secret{}
-		for _, x := range findSecrets(string(s.data)) {
+		s.secrets, s.searched = map[int][]secret{}, map[int]bool{}
+	}
+	if section := sort.SearchInts(s.sections, line+1); !s.searched[section] {
+		s.searched[section] = true
+		from, to := 0, len(s.data)
+		if section > 0 {
+			from, _ = s.span(s.sections[section-1])
+		}
+		if section < len(s.sections) {
+			to, _ = s.span(s.sections[section])
+		}
+		for _, x := range findSecrets(string(s.data[from:to])) {
+			x = secret{from + x.key, from + x.value, from + x.from, from + x.to}
 			for l := s.line(x.from); l <= s.line(x.to); l++ {
 				s.secrets[l] = append(s.secrets[l], x)
 			}

@@ -58,7 +58,20 @@ type builder struct {
 	src    *source
 	broken map[int]bool // lines whose value was removed
 	parser unstable.Parser
-	report
+	size   int // keys and values so far
+	found  []finding
+}
+
+// finding becomes an error when all sections of the file are known, which bound the search for its secrets.
+type finding struct {
+	at position
+	problem
+}
+
+func (b *builder) add(at position, msg, remedy string) {
+	if len(b.found) < maxErrors {
+		b.found = append(b.found, finding{at, problem{msg, remedy}})
+	}
 }
 
 // build reads the source. A syntax error ends it.
@@ -66,7 +79,7 @@ func (b *builder) build() (*node, error) {
 	b.parser.Reset(b.src.data)
 	root := newTable(whole(b.src.file))
 	table := root
-	for b.parser.NextExpression() {
+	for b.size <= maxValues && b.parser.NextExpression() {
 		e := b.parser.Expression()
 		switch e.Kind {
 		case unstable.Table:
@@ -90,8 +103,12 @@ func (b *builder) walk(from *node, e *unstable.Node) (*node, string, position) {
 	table, keys, dotted := from, e.Key(), e.Kind == unstable.KeyValue
 	keys.Next()
 	for parts := 1; ; parts++ {
+		b.size++
 		part := keys.Node()
 		name, at := string(part.Data), b.place(part.Raw)
+		if parts == 1 && !dotted {
+			b.src.sections = append(b.src.sections, int(at.line))
+		}
 		if !keys.Next() {
 			return table, name, at
 		}
@@ -210,13 +227,14 @@ func (b *builder) value(v *unstable.Node, key position) *node {
 		n.kind = kindFloat
 	case unstable.Array:
 		n.kind = kindList
-		for items := v.Children(); items.Next(); {
+		for items := v.Children(); b.size <= maxValues && items.Next(); {
+			b.size++
 			n.items = append(n.items, b.value(items.Node(), key))
 		}
 	case unstable.InlineTable:
 		n.kind, n.fields = kindTable, map[string]*node{}
 		n.header, n.inline = true, true
-		for items := v.Children(); items.Next(); {
+		for items := v.Children(); b.size <= maxValues && items.Next(); {
 			b.keyValue(n, items.Node())
 		}
 	default:
@@ -228,8 +246,9 @@ func (b *builder) value(v *unstable.Node, key position) *node {
 const (
 	// MaxFile limits a file, in bytes. It has room for 10,000 pools, each with a rule and a filter.
 	MaxFile         = 8 << 20
-	maxKeyParts     = 16 // no key of the schema has half as many
-	maxSyntaxErrors = 20 // after that many, the file is probably not TOML
+	maxValues       = 500_000 // keys and items of lists in a file
+	maxKeyParts     = 16      // no key of the schema has half as many
+	maxSyntaxErrors = 20      // after that many, the file is probably not TOML
 )
 
 // readTree parses a file into a tree. After a syntax error on a line with a key and a value, the tree contains a broken
@@ -256,8 +275,14 @@ func readTree(file string, data []byte) (root *node, src *source, errs Errors) {
 	for shown := src; ; {
 		b := &builder{src: src, broken: broken}
 		root, err := b.build()
+		if b.size > maxValues {
+			return nil, src, Errors{{File: file, Msg: fmt.Sprintf("it has more than %d keys and items", maxValues)}}
+		}
 		if err == nil {
-			return root, src, append(errs, b.errs...)
+			for _, f := range b.found {
+				errs.add(f.at, f.msg, f.remedy)
+			}
+			return root, src, errs
 		}
 		offset := src.offset(err)
 		line := src.line(offset)
@@ -486,7 +511,9 @@ type source struct {
 	site   string    // the name of the site, if it is a site file
 	flag   *flagText // the typed text; nil for files
 
-	secrets map[int][]secret // by line; nil until an error needs them
+	sections []int            // the lines of the headers, up to a syntax error
+	secrets  map[int][]secret // by line; those of a section are found when an error needs them
+	searched map[int]bool     // by section
 }
 
 func newSource(file string, data []byte) *source {

@@ -51,7 +51,8 @@ func (b *Bundle) WithoutWithdrawn(present *Bundle, home string) (_ *Bundle, kept
 		switch was := counterpart.file("").PEM; {
 		case was == nil:
 			if old.listensAt(set.Listen) && certchain.Unrevoked(is, nil) > 0 {
-				readmitted = append(readmitted, "the clients whose certificates "+now.settings.fileOf(set.Key)+" revokes")
+				readmitted = append(readmitted,
+					"the clients whose certificates "+now.settings.fileOf(set.Key)+" revokes")
 			}
 		case admitsOthers(was, is) || !admitsOthers(is, was): // a list that was only refreshed stays, too
 			keep(counterpart.Key, set.Key)

@@ -269,6 +269,9 @@ func (c *checker) certificateSlips() {
 // regexSlip reports a likely mistake in a regular expression. special, if not nil, is an additional check, which is
 // called with the parts of each top-level alternative.
 func (c *checker) regexSlip(key string, i int, expr string, special func(parts []*syntax.Regexp) (why, remedy string)) {
+	if len(expr) > MaxRegex { // that is a problem, not a slip
+		return
+	}
 	tree, err := syntax.Parse(expr, syntax.Perl)
 	if err != nil || expr == "" {
 		return
