@@ -25,7 +25,7 @@ const (
 	maxMessage = config.MaxBundle/3*4 + 8<<20
 
 	dialLimit = time.Second
-	// shortCall limits a request without files, and longCall one that sends, fetches or checks some.
+	// shortCall limits a request without files, and longCall one that sends, fetches, checks or writes some.
 	shortCall = 6 * time.Second
 	longCall  = time.Minute
 
@@ -86,7 +86,8 @@ func readMessage(r io.Reader, into any) error {
 
 func exchange(conn net.Conn, q rollout.Request, into any) error {
 	limit := shortCall
-	if q.Bundle != nil || q.Op == rollout.OpFetch {
+	updatesDraft := q.Op == rollout.OpCommit
+	if q.Bundle != nil || q.Op == rollout.OpFetch || updatesDraft {
 		limit = longCall
 	}
 	conn.SetDeadline(time.Now().Add(limit))
