@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"context"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -258,20 +259,20 @@ type report struct {
 	Alerts *[]status.Alert `json:"alerts,omitempty"` // nil: it does not follow troubles
 }
 
-// pack encodes r in at most limit bytes. If it does not fit, older entries are removed first, then details of the
-// backends, and at last the backends.
+// pack encodes r in at most limit bytes. If it does not fit, older entries are removed first, then the rules, then
+// details of the backends, and at last the backends.
 func (r report) pack(limit int) ([]byte, error) {
 	r.Status.Members = nil
 	for _, less := range []func(){
 		func() {},
 		func() { r.Newest = newestOf(r.Newest, 10) },
+		func() { r.Status.Frontends = r.Status.Brief().Frontends },
 		func() { r.Status.Pools = withoutDetails(r.Status.Pools) },
 		func() { r.Status.Pools = withoutCounters(r.Status.Pools) },
 		func() { r.Status.Pools = withoutBackends(r.Status.Pools) },
 	} {
 		less()
-		b, err := compressJSON(r)
-		if err != nil || len(b) <= limit {
+		if b, err := compressUpTo(r, limit); !errors.Is(err, errTooLong) {
 			return b, err
 		}
 	}
@@ -353,18 +354,37 @@ var gzipWriters = sync.Pool{New: func() any {
 }}
 
 // compressJSON encodes and compresses an answer to another balancer.
-func compressJSON(r any) ([]byte, error) {
-	var b bytes.Buffer
+func compressJSON(r any) ([]byte, error) { return compressUpTo(r, math.MaxInt) }
+
+var errTooLong = errors.New("it is too long")
+
+// boundedBuffer refuses more than limit bytes.
+type boundedBuffer struct {
+	data  []byte
+	limit int
+}
+
+func (b *boundedBuffer) Write(p []byte) (int, error) {
+	if len(p) > b.limit-len(b.data) {
+		return 0, errTooLong
+	}
+	b.data = append(b.data, p...)
+	return len(p), nil
+}
+
+// compressUpTo is compressJSON, but stops with errTooLong as soon as the result exceeds limit bytes.
+func compressUpTo(r any, limit int) ([]byte, error) {
+	b := boundedBuffer{limit: limit}
 	z := gzipWriters.Get().(*gzip.Writer)
 	defer gzipWriters.Put(z)
 	z.Reset(&b)
-	if err := json.NewEncoder(z).Encode(r); err != nil {
+	if err := jsonv2.MarshalWrite(z, r, json.DefaultOptionsV1()); err != nil {
 		return nil, fmt.Errorf("report: %w", err)
 	}
 	if err := z.Close(); err != nil {
 		return nil, fmt.Errorf("report: %w", err)
 	}
-	return b.Bytes(), nil
+	return b.data, nil
 }
 
 // decompressJSON decodes the answer of another balancer. Any member could have sent it, so each text becomes one plain line.

@@ -249,3 +249,22 @@ func FuzzUnpack(f *testing.F) {
 		}
 	})
 }
+
+func TestAReportOfManySitesFits(t *testing.T) {
+	s := status.Status{Node: "lb1", Frontends: make([]status.Frontend, 1)}
+	for i := range 10_000 {
+		rule := status.Rule{Name: fmt.Sprint("site", i, ".1"), Requests: uint64(i * 48271)}
+		s.Frontends[0].Rules = append(s.Frontends[0].Rules, rule)
+	}
+	for i := range 2000 {
+		up := []status.Backend{{State: status.BackendUp}}
+		s.Pools = append(s.Pools, status.Pool{Name: fmt.Sprint("site", i), Backends: up})
+	}
+	b, err := report{Status: s}.pack(membership.MaxQuestion)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r, err := unpack("lb1", b); err != nil || len(r.Status.Pools) != len(s.Pools) {
+		t.Errorf("%d pools: %v", len(r.Status.Pools), err)
+	}
+}
