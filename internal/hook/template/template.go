@@ -79,7 +79,7 @@ func (j *Job) Try(ctx context.Context, data Data) error {
 func (j *Job) Apply(ctx context.Context, data Data) (changed bool, err error) {
 	target := j.realTarget()
 	for _, path := range []string{j.Source, target} {
-		if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() { // opening a pipe would wait for its writer
+		if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() { // a pipe would wait for its writer
 			return false, fmt.Errorf("template: %s is not a regular file", path)
 		}
 	}

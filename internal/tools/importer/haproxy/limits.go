@@ -352,7 +352,8 @@ func (l *limits) denyByFilter(p *proxy, x *ruleList, d directive, cond []string)
 	if p.tcp || x.proxies {
 		return false
 	}
-	s, acls, err := reader{section: p, body: p.body, raw: true, patterns: p.patterns}.step(d.Position, ruleAction{}, cond)
+	read := reader{section: p, body: p.body, raw: true, patterns: p.patterns}
+	s, acls, err := read.step(d.Position, ruleAction{}, cond)
 	if err != nil || len(s.cond) != 1 {
 		return false
 	}
@@ -407,7 +408,8 @@ func (p *proxy) sources(cond []string, raw bool) (clients sourceSet, negated boo
 	if len(cond) == 0 {
 		return sourceSet{}, true, nil, true
 	}
-	alternatives, err := reader{section: p, body: p.body, raw: raw, patterns: p.patterns}.condition(cond[1:], cond[0] == "unless")
+	read := reader{section: p, body: p.body, raw: raw, patterns: p.patterns}
+	alternatives, err := read.condition(cond[1:], cond[0] == "unless")
 	if err != nil || cond[0] != "if" && cond[0] != "unless" {
 		return sourceSet{}, false, nil, false
 	}

@@ -55,10 +55,11 @@ func checkedByPrograms(vs *statement) bool {
 	other := func(c *statement) bool {
 		return checkers[c.words[0]] || otherCheck(c.words[0]) && c.words[0] != "MISC_CHECK"
 	}
-	return !slices.ContainsFunc(vs.body, func(server *statement) bool {
+	vs.byPrograms = vs.byPrograms || !slices.ContainsFunc(vs.body, func(server *statement) bool {
 		misc, command := firstMiscCheck(server)
 		return misc != nil && len(command) == 0 || slices.ContainsFunc(server.body, other)
 	})
+	return vs.byPrograms
 }
 
 // maxMiscTimeout is the longest time that the command of a check may take, in seconds.

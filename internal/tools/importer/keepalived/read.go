@@ -22,6 +22,10 @@ type statement struct {
 
 	children map[string]*statement // see child
 	indexed  int                   // the length of body when children was made
+
+	// What a virtual_server has found out about all its servers.
+	weights    []int // the different ones, sorted
+	byPrograms bool
 }
 
 // keepalivedWords begin a block that exists only in keepalived.conf.

@@ -312,11 +312,17 @@ func weightIn(s, vs *statement) string {
 		}
 		return min(max(n, 0), highest)
 	}
-	maximum, alike := 0, true
-	for _, c := range vs.body {
-		if c.words[0] == "real_server" {
-			maximum, alike = max(maximum, of(c)), alike && of(c) == of(s)
+	if vs.weights == nil {
+		for _, c := range vs.body {
+			if c.words[0] == "real_server" {
+				vs.weights = append(vs.weights, of(c))
+			}
 		}
+		vs.weights = slices.Compact(slices.Sorted(slices.Values(vs.weights)))
+	}
+	maximum, alike := 0, true
+	if n := len(vs.weights); n > 0 {
+		maximum, alike = vs.weights[n-1], n == 1 && vs.weights[0] == of(s)
 	}
 	n := of(s)
 	if maximum > 256 && n > 0 {
