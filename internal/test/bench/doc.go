@@ -19,7 +19,7 @@
 //	go run ./internal/test/bench checks --peer haproxy          # what the checks of 5,000 backends cost
 //	go run ./internal/test/bench large --peer haproxy           # start, rest and reload with 10,000 backends or pools
 //	go run ./internal/test/bench reloads --peer haproxy         # what WebSockets hold through reloads
-//	go run ./internal/test/bench sites                          # what each command and each route of the status port costs with 1 to 10,000 sites
+//	go run ./internal/test/bench sites                          # commands and routes with 1 to 10,000 sites
 //	go run ./internal/test/bench overload --minutes 10 --interval 5ms --quota 0.5
 //	go run ./internal/test/bench overload --minutes 10 --busy 50 --share 1   # pair, apps and 100 busy loops on one processor
 //	go run ./internal/test/bench idle --peer keepalived         # what a pair uses that has nothing to do

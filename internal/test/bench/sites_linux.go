@@ -32,8 +32,8 @@ var siteCounts = []string{"1", "100", "10000", "999-tls"}
 var siteSteps = []string{
 	"add: apply", "check tandem.toml", "status", "status --verbose", "status --json", "status --health", "backends",
 	"members", "top", "timeline", "route http://s0.example.com/", "route http://other.example.com/",
-	"drain 127.1.0.1:9000", "why p0", "ready 127.1.0.1:9000", "block 192.0.2.1", "block", "unblock 192.0.2.1", "template data",
-	"/", "/events", "/metrics", "/top", "/route?url=http://s0.example.com/", "/admin",
+	"drain 127.1.0.1:9000", "why p0", "ready 127.1.0.1:9000", "block 192.0.2.1", "block", "unblock 192.0.2.1",
+	"template data", "/", "/events", "/metrics", "/top", "/route?url=http://s0.example.com/", "/admin",
 	"reload --dry-run", "edit: apply", "history", "rollback", "remove: apply --force",
 }
 
@@ -99,7 +99,7 @@ func runSiteSteps(ctx context.Context, scenario string, progress io.Writer) (cel
 		before, began := cpuOfTree(balancer.Pid()), time.Now()
 		answer, cpu, err := s.run(ctx, step)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w: %.1000s", step, err, answer)
+			return nil, fmt.Errorf("%s: %w: %s", step, err, answer[max(0, len(answer)-1000):])
 		}
 		wall, used := time.Since(began), cpuOfTree(balancer.Pid()).since(before)
 		cells = append(cells, fmt.Sprintf("%.0f / %.0f / %d", millis(cpu+used["all"]), millis(wall), len(answer)/1000))
