@@ -260,7 +260,7 @@ type report struct {
 }
 
 // pack encodes r in at most limit bytes. If it does not fit, older entries are removed first, then the rules, then
-// details of the backends, and at last the backends.
+// details of the backends, then the backends, and at last the counters of the pools.
 func (r report) pack(limit int) ([]byte, error) {
 	r.Status.Members = nil
 	for _, less := range []func(){
@@ -270,6 +270,7 @@ func (r report) pack(limit int) ([]byte, error) {
 		func() { r.Status.Pools = withoutDetails(r.Status.Pools) },
 		func() { r.Status.Pools = withoutCounters(r.Status.Pools) },
 		func() { r.Status.Pools = withoutBackends(r.Status.Pools) },
+		func() { clearPoolCounters(r.Status.Pools) },
 	} {
 		less()
 		if b, err := compressUpTo(r, limit); !errors.Is(err, errTooLong) {
@@ -345,6 +346,18 @@ func withoutBackends(pools []status.Pool) []status.Pool {
 		out[i] = p
 	}
 	return out
+}
+
+// clearPoolCounters leaves of each pool its state, and what has recently happened to its clients if some have failed.
+func clearPoolCounters(pools []status.Pool) {
+	for i := range pools {
+		p := &pools[i]
+		p.Requests, p.Retries, p.Queued, p.Outcomes = 0, 0, 0, status.Outcomes{}
+		p.Status, p.Sticky, p.Queue, p.Live = nil, nil, nil, nil
+		if p.Recent != nil && p.Recent.Unserved() == 0 {
+			p.Recent = nil
+		}
+	}
 }
 
 // gzipWriters are reused, since each of them has hundreds of kilobytes.

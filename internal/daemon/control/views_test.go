@@ -256,9 +256,11 @@ func TestAReportOfManySitesFits(t *testing.T) {
 		rule := status.Rule{Name: fmt.Sprint("site", i, ".1"), Requests: uint64(i * 48271)}
 		s.Frontends[0].Rules = append(s.Frontends[0].Rules, rule)
 	}
-	for i := range 2000 {
-		up := []status.Backend{{State: status.BackendUp}}
-		s.Pools = append(s.Pools, status.Pool{Name: fmt.Sprint("site", i), Backends: up})
+	for i := range 10_000 {
+		up, served := []status.Backend{{State: status.BackendUp}}, uint64(i*i*7919%100_003)
+		s.Pools = append(s.Pools, status.Pool{
+			Name: fmt.Sprint("site", i), Backends: up, Requests: served, Outcomes: status.Outcomes{Served: served},
+		})
 	}
 	b, err := report{Status: s}.pack(membership.MaxQuestion)
 	if err != nil {
