@@ -156,3 +156,15 @@ func TestPlainValuesHaveNoSecrets(t *testing.T) {
 		}
 	}
 }
+
+func TestALineWithManySecretsShowsNoneThatHasAQuotationMark(t *testing.T) {
+	bad := "\"X-Key: `hunter(\", "
+	good := repeated(maxSecretsOfLine+10, `"X-%d: value", `)
+	for _, items := range []string{bad + good, good + bad} {
+		text := "[pool.web]\n[[frontend]]\nlisten = \":80\"\n[[frontend.rule]]\npool = \"web\"\nheader_regex = ["
+		_, err := Parse("large.toml", []byte(text+items+"]\n"), nil)
+		if said := fmt.Sprint(err); !strings.Contains(said, "header_regex: ") || strings.Contains(said, "hunter") {
+			t.Errorf("%.300s", said)
+		}
+	}
+}

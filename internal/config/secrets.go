@@ -190,7 +190,10 @@ const maxSecretsOfLine = 64
 func (s *source) hideSecrets(at position, msg string) string {
 	secrets := s.secretsAt(int(at.line))
 	if len(secrets) > maxSecretsOfLine { // all quotations go, so only the nearest secrets can be left
-		msg = quotation().ReplaceAllString(msg, `"`+hidden+`"`)
+		// A secret may have quotation marks of its own, so all from the first to the last one goes.
+		if first, last := strings.IndexAny(msg, "\"`"), strings.LastIndexAny(msg, "\"`"); first < last {
+			msg = msg[:first] + `"` + hidden + `"` + msg[last+1:]
+		}
 		next := sort.Search(len(secrets), func(i int) bool { return secrets[i].to >= int(at.offset) })
 		secrets = secrets[next:min(len(secrets), next+maxSecretsOfLine)]
 	}
