@@ -105,7 +105,8 @@ type report struct {
 	partial  bool   // a table could not be read, so missing settings may have been in it
 }
 
-// maxErrors limits the errors of a configuration, and likewise its warnings.
+// maxErrors limits the errors of a configuration. Its warnings have no limit: a file is used in spite of them, so those
+// that are left out might never be seen.
 const maxErrors = 1000
 
 // isFull reports whether further errors are left out.
@@ -113,7 +114,9 @@ func (r *report) isFull() bool { return len(r.errs) >= maxErrors }
 
 func (r *report) add(at position, msg, remedy string) { r.errs.add(at, msg, remedy) }
 
-func (r *report) warn(at position, msg, remedy string) { r.warnings.add(at, msg, remedy) }
+func (r *report) warn(at position, msg, remedy string) {
+	r.warnings = append(r.warnings, at.error(msg, remedy))
+}
 
 func (es *Errors) add(at position, msg, remedy string) {
 	if len(*es) == maxErrors-1 {

@@ -168,3 +168,16 @@ func TestALineWithManySecretsShowsNoneThatHasAQuotationMark(t *testing.T) {
 		}
 	}
 }
+
+func TestManyWarningsDoNotHideAnother(t *testing.T) {
+	text := "[[frontend]]\nlisten = \":443\"\npool = \"p0\"\n" +
+		repeated(maxErrors, "[pool.p%d]\ntls.verify = false\n")
+	cfg, err := Parse("large.toml", []byte(text), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	said := cfg.Warnings.Error()
+	if strings.Count(said, "are not verified") != maxErrors || !strings.Contains(said, "browsers speak TLS") {
+		t.Errorf("there are only %d warnings", len(cfg.Warnings))
+	}
+}
