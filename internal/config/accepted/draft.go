@@ -79,8 +79,9 @@ func (r *Record) UpdateDraft(isStored func(path string, data []byte) bool) (kept
 		defer mu.Unlock()
 		return isStored(path, data)
 	}
-	err = changeAll(behind, func(path string) error {
-		// A file that cannot be replaced, such as a mount point in a container, stays Behind.
+	// A file that cannot be replaced, such as a mount point in a container, stays Behind. Neither it nor a folder that
+	// cannot be synced holds up the others.
+	_ = changeAll(behind, func(path string) error {
 		keeps, _ := r.replace(path, isStoredInTurn)
 		file := r.stamp(path)
 		mu.Lock()
@@ -90,9 +91,7 @@ func (r *Record) UpdateDraft(isStored func(path string, data []byte) bool) (kept
 		}
 		return nil
 	})
-	if slices.Sort(kept); err != nil {
-		return kept, err
-	}
+	slices.Sort(kept)
 	for path, file := range stamps {
 		switch c := r.Copies[path]; {
 		case c.state(file) != Clean:

@@ -30,3 +30,15 @@ func TestAPipeInTheDraftDoesNotHoldUpAVersion(t *testing.T) {
 		t.Errorf("a start reads %q", got)
 	}
 }
+
+// A socket stands for a folder that this user may not read, or one on a file system without fsync.
+func TestAFolderThatCannotBeSyncedDoesNotHoldUpTheDraft(t *testing.T) {
+	d := newDesk(t)
+	d.commit(d.version("v1\n", "pages/a.html"))
+	d.must(os.RemoveAll(d.path("pages")))
+	d.must(syscall.Mknod(d.path("pages"), syscall.S_IFSOCK|0o600, 0))
+	d.commit(d.version("v2\n", "pages/a.html", "pages/b.html"))
+	if data, err := os.ReadFile(d.home); string(data) != "v2\n" {
+		t.Errorf("the configuration has %q: %v", data, err)
+	}
+}
