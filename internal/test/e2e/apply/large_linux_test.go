@@ -62,3 +62,15 @@ func TestTheLargestConfigurationsStartAndReload(t *testing.T) {
 		})
 	}
 }
+
+func TestAReleasedPeerRefusesAFileOfOverOneMiBBeforeAnythingChanges(t *testing.T) {
+	p := rig.NewApplyPair(rig.NewSite(t))
+	p.Exes = map[string]string{"lb1": p.NeedReleased()}
+	p.Ready()
+	large := filepath.Join(p.Dirs["lb2"], "large.toml")
+	p.Put(large, p.Conf+"retries = 1\n"+strings.Repeat("# a comment\n", 100_000))
+	p.Refused("lb2", "runs an older Tandem, upgrade it first\nnothing has changed", "apply", large)
+	p.BothHave(p.Conf)
+	p.Put(p.File("lb2"), p.Conf+"retries = 1\n")
+	p.Run("lb2", "is in effect on lb1, lb2", "apply")
+}
