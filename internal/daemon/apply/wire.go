@@ -25,9 +25,11 @@ const (
 	maxMessage = config.MaxBundle/3*4 + 8<<20
 
 	dialLimit = time.Second
-	// shortCall limits a request without files, and longCall one that sends, fetches, checks or writes some.
+	// shortCall limits a request without files, and longCall one that sends, fetches or checks some.
 	shortCall = 6 * time.Second
 	longCall  = time.Minute
+	// commitCall leaves time to update thousands of files. The next balancer must be told before its lease ends.
+	commitCall = rollout.Lease * 3 / 4
 
 	// socketSuffix makes the path of the applier's socket from that of the control socket.
 	socketSuffix = ".apply"
@@ -86,8 +88,10 @@ func readMessage(r io.Reader, into any) error {
 
 func exchange(conn net.Conn, q rollout.Request, into any) error {
 	limit := shortCall
-	updatesDraft := q.Op == rollout.OpCommit
-	if q.Bundle != nil || q.Op == rollout.OpFetch || updatesDraft {
+	switch {
+	case q.Op == rollout.OpCommit:
+		limit = commitCall
+	case q.Bundle != nil, q.Op == rollout.OpFetch:
 		limit = longCall
 	}
 	conn.SetDeadline(time.Now().Add(limit))

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// lease is how long a trial lasts without a word from its coordinator.
-const lease = 20 * time.Second
+// Lease is how long a trial lasts without a word from its coordinator.
+const Lease = 20 * time.Second
 
 // begin stores a version as the trial. With c, the balancer follows a peer, and waits for no order.
 func (n *Node) begin(q Request, c *catchUp) error {
@@ -128,5 +128,5 @@ func (n *Node) whyDropped(l *Ledger, peers []Response) (why string, ends bool) {
 	case t.Held():
 		return "it was not confirmed in time", now.After(t.ConfirmBy)
 	}
-	return "'tandem apply' ended before it was done", now.Sub(n.heard) > lease
+	return "'tandem apply' ended before it was done", now.Sub(n.heard) > Lease
 }
