@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -329,6 +330,8 @@ func serveGreetings(l net.Listener) {
 
 // churn opens connections as fast as it can. One counts when it has brought the app's greeting and its end.
 func (s *testbed) churn(ctx context.Context) (perSecond, processorMicros float64, failed int64, err error) {
+	// A client that waits in a system call keeps one of Go's processors. The servers would wait for it beside an idle core.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + greetingClients))
 	var good, bad atomic.Int64
 	var group sync.WaitGroup
 	defer group.Wait()
