@@ -368,14 +368,7 @@ func (p *Process) handleProxy(conn *ipc.Conn, m ipc.Message, files []*os.File) {
 	if needsLists {
 		chans.Wake(p.listsStale)
 	}
-	if len(s.Pools)+s.Total >= largeReport {
-		go runtime.GC()
-	}
 }
-
-// largeReport is the number of pools and backends from which garbage is collected right after each report. Left to
-// itself, the runtime collects while it reads the next one. It then finds two reports, and sizes the heap for both.
-const largeReport = 4000
 
 // untilStopped waits for the keeper's Stop, and then leaves the cluster. If the keeper just ends, this process ends
 // at once, without leaving. The others then find out that this balancer has failed, and the next keeper's control
