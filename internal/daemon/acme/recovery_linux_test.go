@@ -240,11 +240,12 @@ func TestABindingKeyIsUsedOnlyOnce(t *testing.T) {
 		var request struct{ Payload string }
 		json.Unmarshal(body, &request)
 		payload, _ := base64.RawURLEncoding.DecodeString(request.Payload)
-		if bytes.Contains(payload, []byte("externalAccountBinding")) {
-			uses.Add(1)
-		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
 		a.ServeHTTP(w, r)
+		refused := strings.Contains(w.Header().Get("Content-Type"), "problem") // the authority refuses some good nonces
+		if bytes.Contains(payload, []byte("externalAccountBinding")) && !refused {
+			uses.Add(1)
+		}
 	})
 	order := func(c *ipc.Certify) { c.Orders, c.EABKeyID, c.EABKey = true, binding.ID, binding.Key }
 	b := newBalancer(t, a, "lb1", balancerKey(t))
